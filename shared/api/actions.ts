@@ -139,7 +139,8 @@ const cancelRequest = named(
       ),
     })
     .refine(
-      (request) => !request.stopped_until || typeof request.job === 'string' || isOfDeadJobs(request),
+      (request) =>
+        !request.stopped_until || typeof request.job === 'string' || isOfDeadJobs(request),
       { path: ['stopped_until'], message: 'needs the id of one "job", or the "state" "dead"' },
     )
     .superRefine((request, context) =>

@@ -54,7 +54,7 @@ const noteDeadJobRequest = named(
     .refine((request) => request.owner !== undefined || request.note !== undefined, {
       message: 'must have "owner" or "note"',
     })
-    .meta({ minProperties: 1, anyOf: [{ required: ['owner'] }, { required: ['note'] }] }),
+    .meta({ minProperties: 1 }),
 );
 
 const listQuery = z.strictObject({
@@ -106,7 +106,10 @@ export const DEAD_JOB_API = {
       const now = await getVisibleJob(call, id);
       if (isNoted && now) return { body: now };
       if (!stopped_until || !now) throw notDead();
-      throw new LeaseholdError('job_changed', 'The job has moved on since you saw it. Nothing was changed.');
+      throw new LeaseholdError(
+        'job_changed',
+        'The job has moved on since you saw it. Nothing was changed.',
+      );
     },
   ),
 };

@@ -33,7 +33,7 @@ import { operation, waitForCaller } from './operation.ts';
 import type { CallContext } from './operation.ts';
 import { callValue } from '../database/call-sql.ts';
 import { readTogether } from '../jobs/read-together.ts';
-import { describeResult } from '../jobs/result-schema.ts';
+import { describeResult, toJsonSchema } from '../jobs/result-schema.ts';
 import { defined } from '../lib/collections.ts';
 import { invalidRequest, LeaseholdError } from '../lib/errors.ts';
 import {
@@ -209,6 +209,7 @@ const jobTypes = named(
         own_settings: z
           .array(z.string())
           .describe("lists the queue's settings that the definition overrides"),
+        payload_schema: anyObject.optional().describe("is the JSON Schema of the job's payload"),
         result_schema: anyObject.optional().describe("is the JSON Schema of the job's result"),
       }),
     ),
@@ -359,17 +360,24 @@ export const JOB_API = {
         "Lists the types defined in this deployment's code, sorted by name. Other types can be added too, but only a worker elsewhere can run them. A token that is limited to certain queues sees only their types.",
       access: 'read',
       queueCheck: 'handler',
+      query: z.strictObject({
+        type: typeName.optional().describe('lists only this type, and adds its schemas'),
+      }),
       responses: { 200: { description: 'The types, each with its queue.', body: jobTypes } },
     },
-    async (_input, call) => ({
+    async ({ type }, call) => ({
       body: {
         types: call.handlers.jobs
+          .filter((job) => job.type === (type ?? job.type))
           .filter((job) => !job.type.startsWith('leasehold.') && allowsQueue(call, job.queue))
           .map((job) => ({
             type: job.type,
             queue: job.queue,
             own_keys: getDecidedKeys(job),
-            result_schema: describeResult(call.handlers.jobs, job.type),
+            ...(type !== undefined && {
+              payload_schema: toJsonSchema(job['~options'].schema),
+              result_schema: describeResult(call.handlers.jobs, type),
+            }),
             own_settings: Object.keys(
               defined({
                 max_attempts: job['~options'].maxAttempts,

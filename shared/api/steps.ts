@@ -15,7 +15,6 @@ import type { Job } from '../jobs/schemas.ts';
 import { LeaseholdError } from '../lib/errors.ts';
 import {
   count,
-  fencingToken,
   instant,
   instantText,
   jobId,
@@ -59,6 +58,11 @@ const jobTrace = named(
 
 const jobChildren = named('JobChildren', z.object({ children: z.array(jobChild) }));
 
+/** Unlike a lease's token, it can be 0: no attempt has written an undo's step `/outcome`. */
+const stepToken = z
+  .string(stating('must be a string'))
+  .regex(/^[0-9]{1,19}$/, 'must be a whole number as a string, such as "7"');
+
 const resolveStepRequest = named(
   'ResolveStepRequest',
   z
@@ -69,7 +73,11 @@ const resolveStepRequest = named(
         result: jsonWithin(MAX_STEP_INPUT_BYTES).optional(),
         expected_step: z
           .strictObject(
-            { state: oneOf(STEP_STATES), fencing_token: fencingToken, ended_at: instant.nullable() },
+            {
+              state: oneOf(STEP_STATES),
+              fencing_token: stepToken,
+              ended_at: instant.nullable(),
+            },
             stating('must be an object with "state", "fencing_token" and "ended_at"'),
           )
           .optional()

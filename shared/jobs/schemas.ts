@@ -210,7 +210,16 @@ const jobAttempt = named(
   }),
 );
 
-export const STEP_STATES = ['done','failed','open','waiting','retrying','running','uncertain','withdrawn'] as const;
+export const STEP_STATES = [
+  'done',
+  'failed',
+  'open',
+  'waiting',
+  'retrying',
+  'running',
+  'uncertain',
+  'withdrawn',
+] as const;
 
 const jobStep = named(
   'JobStep',

@@ -311,8 +311,10 @@ export interface AskedAction {
   readonly dismiss?: string | undefined;
   readonly danger?: boolean;
   readonly fields?: readonly ActionField[];
-  /** Adds the fields of a result with this JSON Schema. `run` passes its values to `readForm`. */
+  /** Adds the fields of a value with this JSON Schema. `run` passes its values to `readForm`. */
   readonly schema?: JsonObject | undefined;
+  /** Loads the dialog's form, so that the dialog can open before the server has answered. */
+  readonly load?: (signal: AbortSignal) => Promise<Pick<AskedAction, 'fields' | 'schema' | 'run'>>;
   /** Alternatives to the confirm button, such as "Try one first". */
   readonly instead?: readonly { readonly label: string; readonly run: AskedAction['run'] }[];
   /** Finds the page that shows what the action did, once it has run. */

@@ -75,6 +75,9 @@ export function describe(error: unknown, labels: Labels = {}): Described {
   const isCutOff = code === 'unexpected_response' && error.status === 200;
   if (code === 'no_response' || isCutOff)
     return { fields: {}, what: 'The server cannot be reached.', remedy };
+  // The page shows the app's name, and `remedy` says to try again.
+  if (code === 'database_unavailable')
+    return { fields: {}, what: message.replaceAll(/^\[.+?\] | Try again\.$/g, ''), remedy };
   const problems = getFieldProblems(error);
   // The remedy of an invalid request points to the list of problems, which only programs see.
   if (problems.length === 0)
@@ -95,6 +98,19 @@ export function mayHaveWorked(error: unknown): boolean {
     error instanceof LeaseholdApiError &&
     ['no_response', 'unexpected_response'].includes(error.code)
   );
+}
+
+/**
+ * Sends an idempotent request, and repeats it once if its response is lost. Otherwise the person
+ * wouldn't know that she holds a job, or that her answer has arrived.
+ */
+export async function repeatIfLost<T>(send: () => Promise<T>): Promise<T> {
+  try {
+    return await send();
+  } catch (error) {
+    if (!mayHaveWorked(error)) throw error;
+    return await send();
+  }
 }
 
 /** The database and the check of a job's keys name their field only in the message, as `field: problem`. */

@@ -57,7 +57,7 @@ withBrowser('the task board', () => {
   }
 
   /** Lets the next such request reach the server, and drops its response. */
-  async function loseResponse(page: Page, path: string): Promise<void> {
+  async function loseResponse(page: Page, path: string, times = 1): Promise<void> {
     await page.route(
       path,
       async (route) => {
@@ -68,7 +68,7 @@ withBrowser('the task board', () => {
         expect(response.status()).toBe(200);
         await route.abort();
       },
-      { times: 1 },
+      { times },
     );
   }
 
@@ -252,9 +252,9 @@ withBrowser('the task board', () => {
     await add();
     const second = await add('task-1');
     const page = await open('anna');
-    await loseResponse(page, '**/claims');
+    await loseResponse(page, '**/claims', 2);
     await button(page, TAKE).click();
-    await page.getByText('The server cannot be reached').waitFor();
+    await page.getByText('You may have got a task.').waitFor();
     await page.reload();
     await button(page, TAKE).click();
     expect(await region(page, 'Details').innerText()).toContain('task-0');
@@ -268,6 +268,29 @@ withBrowser('the task board', () => {
     await page.clock.fastForward(30_000);
     await warning.waitFor({ state: 'detached' });
     await button(page, 'Complete').waitFor();
+  });
+
+  test('one lost response costs neither the claim nor the report a second click', async () => {
+    const id = await add();
+    const page = await open('anna');
+    for (const path of ['**/claims', '**/complete']) await loseResponse(page, path);
+    await button(page, TAKE).click();
+    await field(page).fill('Done');
+    await button(page, 'Complete').click();
+    await page.getByText('The task is complete.').waitFor({ timeout: 20_000 });
+    expect(await read(id)).toMatchObject({ state: 'succeeded', result: 'Done' });
+  });
+
+  test('a report goes out as soon as an outage is over', async () => {
+    const { id, page } = await begin();
+    await page.route('**/v1/**', (route) => route.abort());
+    await button(page, 'Complete').click();
+    await page.getByText('This page is out of date.').waitFor();
+    await button(page, 'Send it again').waitFor();
+    await page.clock.runFor(1000);
+    await page.unroute('**/v1/**');
+    await button(page, TAKE).waitFor({ timeout: 20_000 });
+    expect((await read(id)).state).toBe('succeeded');
   });
 
   test('a report whose response was lost can no longer be edited, and is repeated until it is confirmed', async () => {

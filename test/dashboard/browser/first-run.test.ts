@@ -53,7 +53,7 @@ withBrowser('an empty dashboard', () => {
       payload: {},
       delay_seconds: 600,
     });
-    await page.getByRole('heading', { name: 'Latest events' }).waitFor();
+    await page.getByRole('heading', { name: 'Latest activity' }).waitFor();
     expect(await page.getByText('Add your first job').count()).toBe(0);
   });
 });

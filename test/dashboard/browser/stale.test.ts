@@ -8,7 +8,7 @@ import { createDashboardHarness, type DashboardHarness } from './support/dashboa
 import { addJobs, openLive } from './support/job-pages.ts';
 
 const CLAIMS =
-  /\bLive\b|No problems found|Keeping up|Idle|up to date ·|No new jobs|Idempotency-Key|(?<!When we last heard: )(?:No jobs are dead|No events are)/;
+  /\bLive\b|No problems found|Keeping up|Idle|up to date ·|No new jobs|Idempotency-Key|Try again\.|(?<!When we last heard: )(?:No jobs are dead|No events are)/;
 
 withBrowser('a dashboard without its database', () => {
   let dashboard: DashboardHarness;
@@ -25,7 +25,7 @@ withBrowser('a dashboard without its database', () => {
     await agent.call('PUT', '/v1/queues/mails', {});
     const paths = ['', '/errors', '/jobs', `/jobs/${id}`, '/needs-a-person', '/boards']
       .concat(['/queues/tasks', '/queues/mails', '/schedules', '/limits', '/workers', '/outbox'])
-      .concat(['/history', '/new-job']);
+      .concat(['/events', '/history', '/new-job']);
     const { context } = await dashboard.person();
     const tabs = [];
     for (const path of paths) {

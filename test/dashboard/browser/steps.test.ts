@@ -201,6 +201,27 @@ withBrowser('steps on the dashboard', () => {
     });
   });
 
+  test.for(['needs-a-person?queue=', 'jobs/'])(
+    'a question has the form of a result, with its refusal beside the field: %s',
+    async (path) => {
+      const queue = path === 'jobs/' ? 'form-in-dialog' : 'form-on-page';
+      const job = await start(queue);
+      await job.wait('amount', 'question', { question: 'How much?' });
+      await open(path + (path === 'jobs/' ? job.id : queue));
+      if (path === 'jobs/') await press('Answer', row('amount'));
+      await press('Send the answer');
+      await page.locator('.field', { hasText: 'Your answer' }).getByRole('alert').waitFor();
+      await page.getByLabel('Write it as JSON instead').check();
+      await page.getByLabel('Your answer as JSON').fill('{"cents": 1200}');
+      expect(await axeFaults(page)).toEqual([]);
+      await press('Send the answer');
+      const id = String((await stepsOf(job))[0]?.question_id);
+      await expect
+        .poll(async () => (await dashboard.worker.job(id)).result, { timeout: 10_000 })
+        .toEqual({ cents: 1200 });
+    },
+  );
+
   test('a person who is no operator can release and cancel the job that they have taken', async () => {
     const job = await start('support');
     await job.ask('What now?');

@@ -119,6 +119,25 @@ withBrowser('a task’s question', () => {
     },
   );
 
+  test('an answer is confirmed after one lost response', async () => {
+    await ask('Teapot');
+    const page = await open(`needs-a-person?queue=${queue}`);
+    for (const path of ['**/v1/claims', '**/send-back'])
+      await page.route(
+        path,
+        async (route) => {
+          const headers = { ...(await route.request().allHeaders()), origin: dashboard.worker.url };
+          await route.fetch({ headers });
+          await route.abort();
+        },
+        { times: 1 },
+      );
+    await note(page).fill('Yes.');
+    await button(page, 'Send the answer').click();
+    await page.getByText('Answer sent.').waitFor();
+    expect((await agent.claim(queue)).note).toBe('Yes.');
+  });
+
   test('an answer whose response was lost is not called unsent', async () => {
     await ask('Teapot');
     const page = await open(`needs-a-person?queue=${queue}`);

@@ -9,11 +9,15 @@ import { launchChromium, withBrowser } from './support/chromium.ts';
 import { newPerson } from './support/dashboard-harness.ts';
 import { useMountedApp } from './support/mounted-app.ts';
 
+const request = z.object({ title: z.string(), order: z.int().min(1), message: z.string() });
+const { version, vendor, validate } = request['~standard'];
+/** Its schema is like that of a library that has no JSON Schema. */
 const review = defineJob({
   type: 'refund.review',
   queue: 'refunds',
-  schema: z.object({ title: z.string(), order: z.number(), message: z.string() }),
+  schema: { '~standard': { version, vendor, validate } },
 });
+const exchange = defineJob({ type: 'exchange', queue: 'exchanges', schema: request });
 const price = defineJob({ type: 'price', queue: 'prices' }).returns(
   z.object({
     cents: z.int().min(100),
@@ -26,7 +30,7 @@ const price = defineJob({ type: 'price', queue: 'prices' }).returns(
     extra: z.record(z.string(), z.number()).optional(),
   }),
 );
-const app = await useMountedApp('/leasehold', { jobs: [review, price] });
+const app = await useMountedApp('/leasehold', { jobs: [review, exchange, price] });
 
 withBrowser('a task with a schema', () => {
   test('the form names the fields that it lacks, and JSON has them next to the typed text', async () => {
@@ -69,6 +73,28 @@ withBrowser('a task with a schema', () => {
     await page.getByText('She phoned.').first().waitFor();
   });
 
+  test('a new task has the fields of its schema', async () => {
+    await app.leasehold.call('PUT', '/v1/queues/exchanges', { body: { delivery: 'pull' } });
+    const browser = await launchChromium();
+    onTestFinished(() => browser.close());
+    const { page } = await newPerson(browser, { baseURL: app.url });
+    await page.goto('/leasehold/new-job?queue=exchanges');
+    await page.getByLabel('Token').fill(await signToken('read enqueue'));
+    await page.keyboard.press('Enter');
+    await page.getByLabel('Title').fill('Kettle');
+    await page.getByLabel('Order').fill('0');
+    await page.getByLabel('Message').fill('She phoned.');
+    await page.getByRole('button', { name: 'Add task' }).click();
+    await page.locator('.field', { hasText: 'Order' }).getByRole('alert').waitFor();
+    expect(await axeFaults(page)).toEqual([]);
+    await page.getByLabel('Order').fill('7');
+    await page.getByRole('button', { name: 'Add task' }).click();
+    await page.getByRole('link', { name: 'Open it' }).click();
+    await page.waitForURL(/jobs\//);
+    const { body } = await app.leasehold.call('GET', `/v1/jobs/${page.url().split('/').at(-1)}`);
+    expect(body['payload']).toEqual({ title: 'Kettle', order: 7, message: 'She phoned.' });
+  });
+
   async function addPrice() {
     await app.leasehold.call('PUT', '/v1/queues/prices', { body: { delivery: 'pull' } });
     const body = { queue: 'prices', type: price.type, payload: null };
@@ -101,12 +127,25 @@ withBrowser('a task with a schema', () => {
           .getByRole('link', { name: /Needs a person/ })
           .first()
           .click();
+        const { promise: isLetThrough, resolve: letThrough } = Promise.withResolvers<void>();
+        await page.route('**/job-types?type=price', async (route) => {
+          await isLetThrough;
+          await route.continue();
+        });
         await press('I did it myself…');
+        await page.getByRole('dialog').getByText('Loading …').waitFor();
+        letThrough();
       }
       await field('Cents').fill('many');
       await press(complete);
-      await problemOf('Cents').getByText('Enter a number').waitFor();
+      await problemOf('Cents').getByText('Enter a whole number').waitFor();
+      await problemOf('Is final').getByText('Choose one.').waitFor();
       await field('Cents').fill('9');
+      await problemOf('Cents').waitFor({ state: 'detached' });
+      expect(await field('Cents').and(page.locator(':focus')).count()).toBe(1);
+      await field('Write it as JSON instead').check();
+      expect(JSON.parse(await field('Result as JSON').inputValue())).toMatchObject({ cents: 9 });
+      await field('Write it as JSON instead').uncheck();
       await field('Is final').selectOption('No');
       await field('Valid until').fill('2030-01-31T12:00');
       for (const _ of [1, 2]) await press('Add to Lines');
@@ -142,7 +181,7 @@ withBrowser('a task with a schema', () => {
     await page.getByLabel('Cents').fill('9');
     await page.getByLabel('Is final').selectOption('Yes');
     await page.getByLabel('Valid until').fill('2030-01-31T12:00');
-    await page.route('**/complete', (route) => route.abort(), { times: 1 });
+    await page.route('**/complete', (route) => route.abort(), { times: 2 });
     await press('Complete');
     await page.getByText('Your report is not confirmed yet.').waitFor();
     // A page that loads repeats the report by itself.

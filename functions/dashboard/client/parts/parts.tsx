@@ -1,9 +1,9 @@
 /** Small components shared by all views. */
 import type { ComponentChildren } from 'preact';
 
-import { clock, go, may, mount, notify } from '../dashboard-state.ts';
+import { clock, go, isStale, may, mount, notify } from '../dashboard-state.ts';
 import type { Loaded } from '../hooks.ts';
-import { describe } from '../problem.ts';
+import { describe, isOutage } from '../problem.ts';
 import { toHref } from '../session.ts';
 import { clockTime, relative, sentence } from './format.ts';
 import { Icon } from './icon.tsx';
@@ -115,7 +115,11 @@ export function Empty(props: { readonly title: string; readonly children?: Compo
 /** Shows an API call's error with a retry button. Renders nothing if there is no error. */
 export function Failure(props: { readonly error: unknown; readonly retry: () => void }) {
   if (props.error === undefined) return null;
-  const { what, remedy } = describe(props.error);
+  // The banner above the page already gives the cause.
+  const { what, remedy } =
+    isStale.value && isOutage(props.error)
+      ? { what: 'This could not be loaded.', remedy: 'It appears as soon as the outage is over.' }
+      : describe(props.error);
   return (
     <div class="failure" role="alert">
       <b class="act">{what}</b>
@@ -131,9 +135,9 @@ export function LoadStatus({ of: { value, error, reload } }: { readonly of: Load
   return value === undefined ? <Loading /> : null;
 }
 
-/** Follows advice to retry, for a person who has no button for it. */
-export function NeedsScope() {
-  return may('operate') ? null : <span>To retry or cancel, you need the “operate” scope.</span>;
+/** Tells a person who has no button for an action why that is. */
+export function NeedsScope({ to = 'retry or cancel' }: { readonly to?: string }) {
+  return may('operate') ? null : <span>To {to}, you need the “operate” scope.</span>;
 }
 
 export function Loading() {

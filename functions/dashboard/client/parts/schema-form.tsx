@@ -10,9 +10,12 @@ import {
   getItems,
   getShape,
   JSON_TEXT,
+  toJsonText,
   toKey,
   USES_JSON,
+  WHOLE,
   type Path,
+  type Refusal,
   type Shape,
   type Texts,
 } from './schema-values.ts';
@@ -21,41 +24,87 @@ interface Form {
   /** The prefix of the inputs' element ids. */
   readonly prefix: string;
   readonly texts: Texts;
-  /** What is wrong with each field, by its key. */
-  readonly problems: Texts;
+  readonly refusal: Refusal | undefined;
   readonly onInput: (key: string, text: string) => void;
   readonly isDisabled?: boolean;
 }
 
-export function SchemaForm({ schema, ...form }: Form & { readonly schema: JsonObject }) {
-  const usesJson = Boolean(form.texts[USES_JSON]);
-  const [wrong] = Object.keys(form.problems);
+/** The JSON that the fields last gave. It is replaced, unless the person has edited it. */
+const JSON_OF_FIELDS = 'json of fields';
+
+export function SchemaForm(props: Form & { readonly schema: JsonObject }) {
+  const { schema, ...form } = props;
+  const name = typeof schema['title'] === 'string' ? schema['title'] : 'Result';
+  const { texts, refusal, onInput } = form;
+  const usesJson = Boolean(texts[USES_JSON]);
   useLayoutEffect(() => {
+    const [wrong] = Object.keys(refusal?.fields ?? {});
     if (wrong) document.getElementById(toId(form, wrong))?.focus();
-  }, [wrong]);
+  }, [JSON.stringify(refusal)]);
+  const shape = getShape(schema);
+  if (shape.kind === 'choice' && !shape.isNullable && !usesJson)
+    return <Choices form={form} values={shape.values} name={name} />;
+  const toggleJson = (): void => {
+    if (!usesJson && (!texts[JSON_TEXT] || texts[JSON_TEXT] === texts[JSON_OF_FIELDS]))
+      for (const key of [JSON_TEXT, JSON_OF_FIELDS]) onInput(key, toJsonText(schema, texts));
+    onInput(USES_JSON, usesJson ? '' : 'yes');
+  };
+  // A single input has the name as its own label.
+  const isGroup = !usesJson && (shape.kind === 'object' || shape.kind === 'list');
   return (
-    <fieldset class="schema-fields" aria-label="Result" disabled={form.isDisabled}>
+    <fieldset
+      class="schema-fields"
+      aria-label={isGroup ? name : undefined}
+      disabled={form.isDisabled}
+    >
       {usesJson ? (
         <>
-          <JsonField {...toProps(form, JSON_TEXT)} label="Result as JSON" rows={6} />
-          <details class="fold">
-            <summary>The result’s schema</summary>
-            <JsonTree value={schema} />
-          </details>
+          <JsonField {...toProps(form, JSON_TEXT)} label={`${name} as JSON`} rows={6} />
+          {shape.kind !== 'text' && (
+            <details class="fold">
+              <summary>The schema</summary>
+              <JsonTree value={schema} />
+            </details>
+          )}
         </>
       ) : (
-        <Value form={form} schema={schema} path={[]} name="Result" isRequired />
+        <Value form={form} schema={schema} path={[]} name={name} isRequired />
       )}
       <label class="option">
-        <input
-          type="checkbox"
-          class="check"
-          checked={usesJson}
-          onChange={() => form.onInput(USES_JSON, usesJson ? '' : 'yes')}
-        />
+        <input type="checkbox" class="check" checked={usesJson} onChange={toggleJson} />
         Write it as JSON instead
       </label>
     </fieldset>
+  );
+}
+
+/** If a choice is the whole answer, all of its options are in view. */
+function Choices(props: {
+  readonly form: Form;
+  readonly values: readonly JsonValue[];
+  readonly name: string;
+}) {
+  const { form, values, name } = props;
+  const { id, value: chosen, problem, onInput } = toProps(form, WHOLE);
+  return (
+    <>
+      <fieldset class="answers" disabled={form.isDisabled}>
+        <legend class="unseen">{name}</legend>
+        {values.map((value, at) => (
+          <label key={at}>
+            <input
+              type="radio"
+              id={at === 0 ? id : undefined}
+              name={id}
+              checked={JSON.stringify(value) === chosen}
+              onChange={() => onInput(JSON.stringify(value))}
+            />
+            <b>{describeChoice(value)}</b>
+          </label>
+        ))}
+      </fieldset>
+      {problem && <ProblemLine>{problem}</ProblemLine>}
+    </>
   );
 }
 
@@ -64,10 +113,12 @@ function toId({ prefix }: Form, key: string): string {
 }
 
 function toProps(form: Form, key: string) {
+  const { texts, refusal } = form;
+  const isEdited = (refusal?.texts ?? texts)[key] !== texts[key];
   return {
     id: toId(form, key),
     value: form.texts[key] ?? '',
-    problem: form.problems[key],
+    problem: isEdited ? undefined : refusal?.fields[key],
     onInput: (text: string) => form.onInput(key, text),
   };
 }
@@ -96,7 +147,7 @@ function Value({ form, schema, path, name, isRequired }: ValueProps) {
   if (shape.kind === 'json') return <JsonField {...props} label={<>{label} as JSON</>} rows={3} />;
   if (shape.kind !== 'object' && shape.kind !== 'list') {
     const hint = [own, ...describeInput(shape)].filter(Boolean).join(' ');
-    return <Field {...props} label={label} hint={hint} {...toInput(shape)} />;
+    return <Field {...props} label={label} hint={hint} {...toInput(shape, path)} />;
   }
   const parts =
     shape.kind === 'list' ? (
@@ -168,13 +219,13 @@ function Items({ form, schema, path, name }: ValueProps) {
   );
 }
 
-function toInput(shape: Shape) {
+function toInput(shape: Shape, path: Path) {
   if (shape.kind === 'choice') {
     const options = shape.values.map((value) => [JSON.stringify(value), describeChoice(value)]);
     return { options: [['', 'Choose …'], ...options] as [string, string][] };
   }
   if (shape.kind === 'number') return { input: { inputmode: 'decimal' } };
-  if (shape.kind === 'text') return { rows: shape.schema['format'] ? 1 : 2 };
+  if (shape.kind === 'text') return { rows: shape.schema['format'] ? 1 : path.length > 0 ? 2 : 4 };
   return { input: { type: shape.kind === 'date' ? 'date' : 'datetime-local' } };
 }
 

@@ -7,8 +7,9 @@
  */
 import { LeaseholdApiError } from '../../../../shared/client/connection.ts';
 import { isJsonObject, type JsonObject, type JsonValue } from '../../../../shared/lib/json.ts';
-import { describe, Problem } from '../problem.ts';
+import { describe, findLengthProblem, Problem } from '../problem.ts';
 import { readJson } from './format.ts';
+import { MAX_RESULT_CHARS } from './result.ts';
 
 export type Texts = Readonly<Record<string, string>>;
 export type Path = readonly string[];
@@ -56,59 +57,105 @@ export function toKey(path: Path): string {
   return JSON.stringify(path);
 }
 
+/** The key of a result that is a single text or choice. */
+export const WHOLE = toKey([]);
+
 export function getItems(texts: Texts, path: Path): string[] {
   return texts[toKey(path)]?.match(/\d+/g) ?? [];
+}
+
+/** Thrown with everything that is wrong with a form, so that a person can fix it in one go. */
+class FormProblem extends Problem {
+  readonly fields: Texts;
+
+  constructor(fields: Texts) {
+    super(Object.values(fields).join(' '));
+    this.fields = fields;
+  }
 }
 
 /**
  * Returns the result, or undefined if there is none.
  *
- * @throws {Problem} for the first field that is missing, or can't be converted
+ * @throws {Problem} if fields are missing, or can't be converted
  */
 export function readForm(schema: JsonObject, texts: Texts): JsonValue | undefined {
-  if (!texts[USES_JSON]) return readValue(schema, texts, [], true);
-  const { value, problem } = readJson(texts[JSON_TEXT] ?? '');
-  if (problem) throw new Problem(problem, JSON_TEXT);
+  const problems: Record<string, string> = {};
+  const value = texts[USES_JSON]
+    ? readText({ kind: 'json', schema, isNullable: false }, texts, JSON_TEXT, problems)
+    : readValue(schema, { texts, problems }, [], true);
+  if (Object.keys(problems).length > 0) throw new FormProblem(problems);
   return value;
+}
+
+/** Returns what the fields hold so far as JSON, with null for what is required and missing. */
+export function toJsonText(schema: JsonObject, texts: Texts): string {
+  const value = readValue(schema, { texts, problems: {} }, [], true) ?? null;
+  return value === null ? '' : JSON.stringify(value, null, 2);
+}
+
+interface Reading {
+  readonly texts: Texts;
+  /** Collects what is wrong, by the key of its field. */
+  readonly problems: Record<string, string>;
 }
 
 function readValue(
   schema: JsonValue | undefined,
-  texts: Texts,
+  reading: Reading,
   path: Path,
   isRequired: boolean,
 ): JsonValue | undefined {
+  const { texts, problems } = reading;
   const shape = getShape(schema);
   const key = toKey(path);
   if (isEmpty(shape, texts, path)) {
     if (!isRequired) return undefined;
     if (shape.isNullable) return null;
-    if (shape.kind !== 'object' && shape.kind !== 'list')
-      throw new Problem(shape.kind === 'choice' ? 'Choose one.' : 'This field is required.', key);
+    if (shape.kind !== 'object' && shape.kind !== 'list') {
+      problems[key] = shape.kind === 'choice' ? 'Choose one.' : 'This field is required.';
+      return null;
+    }
   }
   if (shape.kind === 'list')
     return getItems(texts, path).map(
-      (item) => readValue(shape.item, texts, [...path, item], true) ?? null,
+      (item) => readValue(shape.item, reading, [...path, item], true) ?? null,
     );
   if (shape.kind === 'object')
     return Object.fromEntries(
       Object.entries(shape.fields).flatMap(([name, field]) => {
-        const value = readValue(field, texts, [...path, name], shape.required.includes(name));
+        const value = readValue(field, reading, [...path, name], shape.required.includes(name));
         return value === undefined ? [] : [[name, value]];
       }),
     );
+  return readText(shape, texts, key, problems);
+}
+
+/** A text that can't be converted is returned as it is, so that `toJsonText` doesn't lose it. */
+function readText(
+  { kind, schema }: Shape,
+  texts: Texts,
+  key: string,
+  problems: Reading['problems'],
+): JsonValue {
   const text = texts[key] ?? '';
-  if (shape.kind === 'text' || shape.kind === 'date') return text;
+  const refuse = (problem: string): string => {
+    problems[key] = problem;
+    return text;
+  };
+  const tooLong = findLengthProblem('This field', text, MAX_RESULT_CHARS);
+  if (tooLong) return refuse(tooLong);
+  if (kind === 'text' || kind === 'date') return text;
   // The input gives a time in the viewer's zone, or nothing.
-  if (shape.kind === 'time') return new Date(text).toISOString();
-  const { value, problem } = readJson(text);
-  if (shape.kind === 'number' && typeof value !== 'number')
-    throw new Problem(
+  if (kind === 'time') return new Date(text).toISOString();
+  const { value = null, problem } = readJson(text);
+  if ([schema['type']].flat().includes('integer') && kind === 'number' && !Number.isInteger(value))
+    return refuse('Enter a whole number, such as 1200.');
+  if (kind === 'number' && typeof value !== 'number')
+    return refuse(
       Number.isNaN(Number(text)) ? 'Enter a number, such as 12.5.' : 'Write it as in 0.5 or 1200.',
-      key,
     );
-  if (problem) throw new Problem(problem, key);
-  return value;
+  return problem ? refuse(problem) : value;
 }
 
 function isEmpty(shape: Shape, texts: Texts, path: Path): boolean {
@@ -122,22 +169,27 @@ function isEmpty(shape: Shape, texts: Texts, path: Path): boolean {
 export interface Refusal {
   readonly fields: Texts;
   readonly what: string;
+  /** The texts that were refused. An objection to a field ends when the person edits it. */
+  readonly texts?: Texts;
 }
 
 /** Puts each of the server's objections, or our own, beside its field. */
-export function describeRefusal(schema: JsonObject, texts: Texts, error: unknown): Refusal {
-  if (error instanceof Problem && error.field)
-    return { fields: { [error.field]: error.message }, what: '' };
+export function describeRefusal(
+  schema: JsonObject | undefined,
+  texts: Texts,
+  error: unknown,
+): Refusal {
+  if (error instanceof FormProblem) return { fields: error.fields, what: '', texts };
   const problems = error instanceof LeaseholdApiError ? error.problems : [];
-  if (problems.length === 0) return { fields: {}, what: describe(error).what };
-  if (texts[USES_JSON]) return { fields: { [JSON_TEXT]: describe(error).what }, what: '' };
+  if (!schema || problems.length === 0) return { fields: {}, what: describe(error).what };
+  if (texts[USES_JSON]) return { fields: { [JSON_TEXT]: describe(error).what }, what: '', texts };
   const fields: Record<string, string> = {};
   for (const { path, message } of problems) {
-    const rest = path.replaceAll(/\[(\d+)\]/g, '.$1').replace(/^result\.?/, '');
+    const rest = path.replaceAll(/\[(\d+)\]/g, '.$1').replace(/^(?:result|payload)\.?/, '');
     const key = toKey(findField(schema, texts, [], rest));
     fields[key] = `${fields[key] ?? ''} ${message.replace(/[^.!?]$/, '$&.')}`.trim();
   }
-  return { fields, what: '' };
+  return { fields, what: '', texts };
 }
 
 /** Follows the server's path, such as `lines.0.sku`, as far as the form has fields. */

@@ -1,4 +1,4 @@
-import { useLayoutEffect, useMemo, useState } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 import { hashCode } from '../../../../shared/lib/hash.ts';
 import { newUuid } from '../browser-ports.ts';
@@ -11,10 +11,11 @@ import {
   type AskedAction,
 } from '../dashboard-state.ts';
 import { getDraft } from '../drafts.ts';
+import { useResource } from '../hooks.ts';
 import { Field, ProblemLine } from '../parts/form.tsx';
 import { Icon } from '../parts/icon.tsx';
 import { Modal } from '../parts/page.tsx';
-import { Button } from '../parts/parts.tsx';
+import { Button, LoadStatus } from '../parts/parts.tsx';
 import { SchemaForm } from '../parts/schema-form.tsx';
 import { describeRefusal } from '../parts/schema-values.ts';
 import { describe, mayHaveWorked, findLengthProblem, Problem } from '../problem.ts';
@@ -31,7 +32,9 @@ const MAY_HAVE_WORKED =
   'It may have worked anyway. Try again in this dialog, or check before you start over.';
 
 function OpenDialog({ action }: { readonly action: AskedAction }) {
-  const { fields = [], instead = [], schema } = action;
+  const loaded = useResource([], { load: async (signal) => await action.load?.(signal) });
+  const isReady = !action.load || loaded.value !== undefined;
+  const { fields = [], instead = [], schema, run: runAction } = { ...action, ...loaded.value };
   const initials = Object.fromEntries(fields.map(({ name, initial = '' }) => [name, initial]));
   const subject = useMemo(() => {
     // The subject may be thousands of ids. One id stays, so that signing out can look up its job.
@@ -43,10 +46,18 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   const [progress, setProgress] = useState('');
   const [error, setError] = useState<unknown>();
   const labels = Object.fromEntries(fields.map(({ name, label }) => [name, { label }]));
-  const rejected =
-    error === undefined
-      ? undefined
-      : { ...describe(error, labels), ...(schema && describeRefusal(schema, values, error)) };
+  // The error is about the values that were sent, and not about later edits.
+  const rejected = useMemo(
+    () =>
+      error === undefined
+        ? undefined
+        : { ...describe(error, labels), ...(schema && describeRefusal(schema, values, error)) },
+    [error],
+  );
+  const body = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    if (action.load) body.current?.querySelector<HTMLElement>('input, select, textarea')?.focus();
+  }, [isReady]);
   const type = (name: string, text: string): void => draft.set({ ...draft.peek(), [name]: text });
   useLayoutEffect(() => {
     const [first] = Object.keys(rejected?.fields ?? {});
@@ -62,7 +73,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
   };
 
   const confirm = async (run: AskedAction['run']): Promise<void> => {
-    if (progress !== '') return;
+    if (progress !== '' || !isReady) return;
     // Only trim edited fields, because trimming an untouched value would make it look like a change.
     const trimmed = Object.fromEntries(
       fields.map(({ name, initial }) => {
@@ -95,10 +106,10 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
         noValidate
         onSubmit={(event: Event) => {
           event.preventDefault();
-          void confirm(action.run);
+          void confirm(runAction);
         }}
       >
-        <div class="dialog-body">
+        <div class="dialog-body" ref={body}>
           <h2>{action.title}</h2>
           <p class="quiet" id="dialog-effect">
             {action.effect}
@@ -119,6 +130,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
               <span>{action.warning}</span>
             </p>
           )}
+          {!isReady && <LoadStatus of={loaded} />}
           {fields.map((field) => {
             const Input = field.choices ? Radios : Text;
             return (
@@ -136,7 +148,7 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
               schema={schema}
               prefix="field-"
               texts={values}
-              problems={rejected?.fields ?? {}}
+              refusal={rejected}
               onInput={type}
             />
           )}
@@ -154,8 +166,8 @@ function OpenDialog({ action }: { readonly action: AskedAction }) {
           <button
             type="submit"
             class={action.danger === true ? 'button danger' : 'button primary'}
-            autofocus={fields.length === 0 && action.danger !== true}
-            aria-disabled={progress !== ''}
+            autofocus={fields.length === 0 && !schema && isReady && action.danger !== true}
+            aria-disabled={progress !== '' || !isReady}
           >
             {progress || action.confirm}
           </button>

@@ -18,7 +18,7 @@ import {
 import { counted, plural, secondsSince, shortId, wholeNumber } from '../parts/format.ts';
 import { Icon } from '../parts/icon.tsx';
 import { Answer, Columns, Head } from '../parts/page.tsx';
-import { Ago, Button, Empty, Failure, Link, LoadStatus } from '../parts/parts.tsx';
+import { Ago, Button, Empty, Failure, Link, LoadStatus, NeedsScope } from '../parts/parts.tsx';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { ThrottledSection, useThrottled } from './throttled.tsx';
 
@@ -324,6 +324,7 @@ function KeyPanel({ of, changed }: { readonly of: Key; readonly changed: () => v
           </fieldset>
           <div class="send">
             {problem && <ProblemLine>{problem}</ProblemLine>}
+            <NeedsScope to="change this" />
             {may('operate') && (
               <button type="submit" class="button primary">
                 Save

@@ -1,4 +1,4 @@
-import { useLayoutEffect, useRef } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 
 import { LeaseholdApiError, orOn, type ApiInput } from '../../../../shared/client/connection.ts';
 import type { Job } from '../../../../shared/jobs/schemas.ts';
@@ -7,7 +7,7 @@ import type { QueueOverview } from '../../../../shared/queues/schemas.ts';
 import { nameOfJob } from '../actions.ts';
 import { call, clock, go, loadOverview, may, notify, overview } from '../dashboard-state.ts';
 import { getDraft } from '../drafts.ts';
-import { useLoaded } from '../hooks.ts';
+import { useLoaded, useResource } from '../hooks.ts';
 import { Choice } from '../parts/filters.tsx';
 import {
   Field,
@@ -16,10 +16,11 @@ import {
   ProblemLine,
   Suggestions,
   useForm,
+  useSubmit,
   type Fields,
   type Form,
 } from '../parts/form.tsx';
-import { jsonText, shortId } from '../parts/format.ts';
+import { jsonText, readJson, shortId } from '../parts/format.ts';
 import {
   chooseQueue,
   JOB_FIELDS,
@@ -29,6 +30,16 @@ import {
 } from '../parts/job-fields.tsx';
 import { Answer, Head } from '../parts/page.tsx';
 import { Button, CopyButton, Empty, Link, Loading, LoadStatus } from '../parts/parts.tsx';
+import { SchemaForm } from '../parts/schema-form.tsx';
+import {
+  describeRefusal,
+  getShape,
+  JSON_TEXT,
+  readForm,
+  toJsonText,
+  USES_JSON,
+  type Texts,
+} from '../parts/schema-values.ts';
 import { describe, Problem } from '../problem.ts';
 import { jobPath, pathTo, queuePath, type Filters } from '../router.ts';
 import { curlCommand } from './first-run.tsx';
@@ -96,7 +107,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
   const offered = new Set([...defined, ...(latest.value?.jobs ?? [])].map(({ type }) => type));
   const hasOwnTypes = [...offered].some((type) => type !== 'task');
   const { add, forgetId } = getAdder(['task', queue], queuePath(queue));
-  // The fields that each type's schema has asked for. Only the server knows the schemas.
+  // The fields that each type's schema has asked for. Not every library gives us a JSON Schema.
   const lacking = useRef(new Map<unknown, readonly string[]>()).current;
   const toJob = (
     { type, title, text }: Readonly<Record<string, unknown>>,
@@ -110,7 +121,13 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       ...Object.fromEntries(blanks.map((name) => [name, null])),
     },
   });
-  const { field, values, problem, submit, reset } = useForm(TASK_FIELDS, {
+  const {
+    field,
+    values,
+    text: getText,
+    reset,
+    ...plain
+  } = useForm(TASK_FIELDS, {
     prefix: 'task-',
     subject: queue,
     initial: { type: defined.length === 1 ? defined[0]?.type : hasOwnTypes ? '' : 'task' },
@@ -125,21 +142,45 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
         );
       }),
   });
+  const type = getText('type').trim();
+  const own = usePayloadForm(
+    queue,
+    defined.find((one) => one.type === type)?.type,
+    async (payload) => {
+      await add({ queue, type, payload } as ApiInput<'enqueueJob'>);
+      reset();
+    },
+  );
   if ([known, latest].some(({ value, error }) => (value ?? error) === undefined))
     return <Loading />;
+  const { problem, submit } = own.form ? own : plain;
   const types = defined.map(({ type }): [string, string] => [type, type]);
+  // A choice of types comes first, because it decides which fields follow.
+  const isChoice = defined.length > 1;
+  const typeField = (
+    <Field
+      {...field('type', isChoice ? {} : { list: 'task-types' })}
+      options={isChoice ? [['', 'Choose …'], ...types] : undefined}
+    />
+  );
   return (
     <form noValidate onSubmit={submit}>
       <Answer>
         <strong>Describe the task.</strong> It waits until a person or an agent takes it.
       </Answer>
       <div class="write">
-        <Field {...field('title', { spellcheck: true, required: true })} />
-        <Field {...field('text', { spellcheck: true })} rows={8} />
-        <Field
-          {...field('type', defined.length > 1 ? {} : { list: 'task-types' })}
-          options={defined.length > 1 ? [['', 'Choose …'], ...types] : undefined}
-        />
+        {isChoice && typeField}
+        {own.isLoading ? (
+          <Loading />
+        ) : (
+          own.form || (
+            <>
+              <Field {...field('title', { spellcheck: true, required: true })} />
+              <Field {...field('text', { spellcheck: true })} rows={8} />
+            </>
+          )
+        )}
+        {!isChoice && typeField}
         <Suggestions id="task-types" values={[...offered]} />
         {problem && <ProblemLine>{problem}</ProblemLine>}
         <div class="send">
@@ -151,6 +192,7 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
             to={queuePath(queue)}
             onLeave={() => {
               reset();
+              own.reset();
               forgetId();
             }}
           >
@@ -159,8 +201,10 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
           <Button
             class="plain end"
             onClick={() => {
-              props.switchToJson(toJob(values, lacking.get(values['type'])));
+              const job = toJob(values, lacking.get(type));
+              props.switchToJson(own.form ? { ...job, payload: own.getPayload() } : job);
               reset();
+              own.reset();
             }}
           >
             Edit as JSON
@@ -169,6 +213,52 @@ function TaskForm(props: { readonly queue: string; readonly switchToJson: (job: 
       </div>
     </form>
   );
+}
+
+/**
+ * Builds the payload's fields from the schema of a type that the app defines, unless a title and a
+ * text are all that it takes.
+ */
+function usePayloadForm(
+  queue: string,
+  type: string | undefined,
+  send: (payload: unknown) => Promise<void>,
+) {
+  const loaded = useResource([type], {
+    load: async (signal) => (type ? (await call('listJobTypes', { type }, { signal })).types : []),
+  });
+  const schema = { ...loaded.value?.[0]?.payload_schema, title: 'Details' };
+  const shape = getShape(schema);
+  const isNeeded =
+    shape.kind === 'object' &&
+    (!('title' in shape.fields && 'text' in shape.fields) ||
+      shape.required.some((name) => name !== 'title' && name !== 'text'));
+  const draft = getDraft<Texts>('form', 'task payload', queue, type);
+  const texts = draft.value ?? {};
+  const reset = (): void => draft.set(undefined);
+  const { error, submit } = useSubmit(() => send(readForm(schema, texts)).then(reset));
+  const refusal = useMemo(
+    () => (error === undefined ? undefined : describeRefusal(schema, texts, error)),
+    [error],
+  );
+  const onInput = (key: string, next: string): void => draft.set({ ...draft.peek(), [key]: next });
+  return {
+    isLoading: type !== undefined && (loaded.value ?? loaded.error) === undefined,
+    form: isNeeded && (
+      <SchemaForm
+        schema={schema}
+        prefix="task-"
+        texts={texts}
+        refusal={refusal}
+        onInput={onInput}
+      />
+    ),
+    problem: refusal?.what,
+    submit,
+    reset,
+    getPayload: () =>
+      readJson(texts[USES_JSON] ? (texts[JSON_TEXT] ?? '') : toJsonText(schema, texts)).value,
+  };
 }
 
 /** Returns the payload's fields that the server found fault with, and that the form for tasks doesn't have. */

@@ -496,7 +496,7 @@ function Feed() {
   return (
     <section class="now" aria-labelledby="now-title">
       <div class="section-head">
-        <h2 id="now-title">Latest events</h2>
+        <h2 id="now-title">Latest activity</h2>
         <Link to={pathTo('history', { view: 'events' })} class="end small">
           Full history
         </Link>

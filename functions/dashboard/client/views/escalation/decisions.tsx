@@ -1,8 +1,16 @@
 /** Dialogs for decisions that only a person can make. */
 import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { span } from '../../../../../shared/lib/durations.ts';
+import type { JsonObject } from '../../../../../shared/lib/json.ts';
 import { MAX_NOTE_CHARS } from '../../../../../shared/lib/limits.ts';
-import { askAssign, askCancel, asSeenStep, isPullQueue, nameOfJob, stepsAfterRetry } from '../../actions.ts';
+import {
+  askAssign,
+  askCancel,
+  asSeenStep,
+  isPullQueue,
+  nameOfJob,
+  stepsAfterRetry,
+} from '../../actions.ts';
 import { newUuid } from '../../browser-ports.ts';
 import {
   ask,
@@ -16,7 +24,7 @@ import {
 } from '../../dashboard-state.ts';
 import { secondsSince } from '../../parts/format.ts';
 import { Button, endedWhy, errorText, isQuestion } from '../../parts/parts.tsx';
-import { getResultFields, MAX_RESULT_CHARS, readResultFields } from '../../parts/result.ts';
+import { getResultFields, readResultFields } from '../../parts/result.ts';
 import { readForm } from '../../parts/schema-values.ts';
 import { Ring } from '../../parts/state.tsx';
 import { withSteps } from '../job/retry.ts';
@@ -45,6 +53,11 @@ export function isBoardQuestion(job: JobSummary): boolean {
   return hasAsked(job) && isPullQueue(job.queue);
 }
 
+/** Describes the answer to a step's question, so that it gets the same form as a task's result. */
+export function toAnswerSchema(choices?: readonly string[]): JsonObject {
+  return { title: 'Your answer', ...(choices ? { enum: [...choices] } : { type: 'string' }) };
+}
+
 /** Opens a dialog to confirm `choice` as the answer, or to type an answer if `choice` is omitted. */
 function askAnswer(id: string, question: string, choice?: string): void {
   ask({
@@ -52,23 +65,12 @@ function askAnswer(id: string, question: string, choice?: string): void {
     subject: id,
     effect: question,
     confirm: 'Send the answer',
-    fields:
-      choice === undefined
-        ? [
-            {
-              name: 'answer',
-              label: 'Your answer',
-              required: true,
-              lines: 4,
-              max: MAX_RESULT_CHARS,
-            },
-          ]
-        : [],
-    async run({ answer }) {
+    schema: choice === undefined ? toAnswerSchema() : undefined,
+    async run(values) {
       // With `lease: null`, `report` first claims the job, or reuses the user's lease if they already hold one. We didn't need to
       // claim it when the dialog opened, because the question can't have changed since the user read it.
       await report(me(), { id, lease: null, escalated: null }, 'complete', {
-        result: choice ?? answer,
+        result: choice ?? readForm(toAnswerSchema(), values),
       });
       return 'The answer was saved.';
     },
@@ -88,10 +90,14 @@ function listQuestion({ escalated }: JobSummary): AskedAction['list'] {
 }
 
 /** @param typed what the user already typed in the previous form */
-export async function askComplete(job: JobSummary, typed = ''): Promise<void> {
-  const known = await call('listJobTypes', {}).catch(notifyError);
-  if (!known) return;
-  const schema = known.types.find(({ type }) => type === job.type)?.result_schema;
+export function askComplete(job: JobSummary, typed = ''): void {
+  const complete =
+    (schema?: JsonObject): AskedAction['run'] =>
+    async (values) => {
+      const result = schema ? readForm(schema, values) : readResultFields(values);
+      await report(me(), job, 'complete', { result });
+      return 'The job is complete.';
+    };
   ask({
     subject: toSubject(job),
     title: `Complete ${nameOfJob(job)}?`,
@@ -101,14 +107,15 @@ export async function askComplete(job: JobSummary, typed = ''): Promise<void> {
       ? 'This does not answer the question. To give a worker your answer, send the job back instead.'
       : undefined,
     confirm: 'Complete the job',
-    schema,
-    // Whoever added a task expects an answer.
-    fields: schema ? [] : getResultFields({ initial: typed, required: isPullQueue(job.queue) }),
-    async run(values) {
-      const result = schema ? readForm(schema, values) : readResultFields(values);
-      await report(me(), job, 'complete', { result });
-      return 'The job is complete.';
+    async load(signal) {
+      const { types } = await call('listJobTypes', { type: job.type }, { signal });
+      const schema = types[0]?.result_schema;
+      if (schema) return { schema, run: complete(schema) };
+      // Whoever added a task expects an answer.
+      const fields = getResultFields({ initial: typed, required: isPullQueue(job.queue) });
+      return { fields, run: complete() };
     },
+    run: complete(),
   });
 }
 
@@ -184,7 +191,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
         <Answers id={job.id} text={question.message} choices={question.choices} />
       ) : hasAsked(job) ? (
         <>
-          {mine && <Button onClick={() => void askComplete(job)}>Complete</Button>}
+          {mine && <Button onClick={() => askComplete(job)}>Complete</Button>}
           <Button key="answer" class="primary" onClick={() => askSendBack(job)}>
             Answer and send back
           </Button>
@@ -192,7 +199,7 @@ export function EscalationActions({ job }: { readonly job: JobSummary }) {
       ) : mine ? (
         <>
           <Button onClick={() => askSendBack(job)}>Send back</Button>
-          <Button class="primary" onClick={() => void askComplete(job)}>
+          <Button class="primary" onClick={() => askComplete(job)}>
             Complete
           </Button>
         </>

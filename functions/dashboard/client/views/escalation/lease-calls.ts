@@ -4,7 +4,7 @@
  */
 import type { ApiInput } from '../../../../../shared/client/connection.ts';
 import type { JobSummary } from '../../../../../shared/jobs/schemas.ts';
-import { Problem, type ApiCaller } from '../../problem.ts';
+import { isRejected, Problem, repeatIfLost, type ApiCaller } from '../../problem.ts';
 
 /** The parts of the dashboard that these calls need. */
 export interface Holder {
@@ -49,12 +49,8 @@ export async function takeJob(holder: Holder, { id, escalated }: SeenJob) {
 }
 
 async function claim(holder: Holder, wanted: ApiInput<'claimFromQueues'>) {
-  const { jobs } = await holder.call('claimFromQueues', {
-    ...wanted,
-    as_person: true,
-    claim_id: holder.newUuid(),
-    lease_seconds: LEASE_SECONDS,
-  });
+  const own = { as_person: true, claim_id: holder.newUuid(), lease_seconds: LEASE_SECONDS };
+  const { jobs } = await repeatIfLost(() => holder.call('claimFromQueues', { ...wanted, ...own }));
   return jobs[0];
 }
 
@@ -66,7 +62,15 @@ export async function report<Verb extends 'complete' | 'heartbeat' | 'release' |
   body: Omit<ApiInput<`${Verb}Lease`>, 'id' | 'fencing_token'>,
 ): Promise<void> {
   const { id, lease } = job;
-  const { fencing_token } =
-    lease?.owner === holder.session.actor ? lease : await takeJob(holder, job);
-  await holder.call(`${verb}Lease`, { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>);
+  const send = async ({ fencing_token }: { readonly fencing_token: string }): Promise<void> => {
+    const input = { ...body, id, fencing_token } as ApiInput<`${Verb}Lease`>;
+    await repeatIfLost(() => holder.call(`${verb}Lease`, input));
+  };
+  try {
+    if (lease?.owner === holder.session.actor) return await send(lease);
+  } catch (error) {
+    // The lease may have run out while a dialog was open.
+    if (!isRejected(error, 'lease_lost')) throw error;
+  }
+  await send(await takeJob(holder, job));
 }

@@ -245,8 +245,7 @@ export async function askResolveGroup(
         ? 'At least one of these jobs cannot be retried here. Its page says what you can do.'
         : undefined,
     fields: [{ ...words.fields[0], initial: typed ?? '' }],
-    instead:
-      count > 1 && job ? [{ label: 'Try one first', run: tryOne(job) }] : [],
+    instead: count > 1 && job ? [{ label: 'Try one first', run: tryOne(job) }] : [],
     async run({ reason = '' }, progress) {
       const isOpen = (): boolean => asked.peek() === action;
       try {

@@ -476,7 +476,11 @@ function JobActions({ job }: { readonly job: Job }) {
     <>
       {state && mayCancel && !job.cancel_requested && (
         <Button class="plain" onClick={() => askCancel(job)}>
-          {isLive || isStoppedSaga ? 'Cancel' : state === 'dead' ? 'Cancel with children' : 'Cancel children'}
+          {isLive || isStoppedSaga
+            ? 'Cancel'
+            : state === 'dead'
+              ? 'Cancel with children'
+              : 'Cancel children'}
         </Button>
       )}
       {isStopped && (

@@ -166,7 +166,7 @@ export function Timeline({ job }: { readonly job: Job }) {
           <AddedJobs job={job} axis={axis} reach={reach} />
         </div>
       </div>
-      {history.value?.next_after && <Button onClick={history.loadMore}>Load later events</Button>}
+      {history.value?.next_after && <Button onClick={history.loadMore}>Load later entries</Button>}
     </section>
   );
 }

@@ -16,6 +16,7 @@ import { everySecond, newUuid, nowMs } from '../../browser-ports.ts';
 import {
   call,
   clock,
+  isStale,
   loadOverview,
   may,
   notify,
@@ -24,7 +25,7 @@ import {
 } from '../../dashboard-state.ts';
 import { getDraft } from '../../drafts.ts';
 import { describeRefusal, type Refusal, type Texts } from '../../parts/schema-values.ts';
-import { describe, isRejected } from '../../problem.ts';
+import { isRejected, repeatIfLost } from '../../problem.ts';
 
 /**
  * Chrome runs a hidden tab's timers only once a minute, so a queue's usual lease of 30 seconds would expire while the user works
@@ -98,11 +99,15 @@ export function keepTakenJobs(): void {
     for (const taken of getTakenJobs()) void renew(taken);
   };
   renewAll();
+  let wasStale = false;
   everySecond(() => {
+    // After an outage, a lease may be about to expire, and a report may be waiting.
+    const hasRecovered = wasStale && !isStale.peek();
+    wasStale = isStale.peek();
     const isOverdue = getTakenJobs().some(
       ({ job, state }) => state !== 'lost' && Date.parse(job.run_deadline_at) <= clock.peek(),
     );
-    if (nowMs() - renewedAt >= (isOverdue ? OVERDUE_MS : RENEW_MS)) renewAll();
+    if (hasRecovered || nowMs() - renewedAt >= (isOverdue ? OVERDUE_MS : RENEW_MS)) renewAll();
   });
   // If someone else touched a job, ask now whether we still hold it, so that the user doesn't work on in vain.
   onChange(({ events }) => {
@@ -133,7 +138,7 @@ export async function takeNextJob(queue: string): Promise<boolean> {
   const claim_id = unanswered.peek() ?? newUuid();
   unanswered.set(claim_id);
   const claim = { queue, claim_id, lease_seconds: TAB_LEASE_SECONDS };
-  const [job] = (await call('claimFromQueue', claim)).jobs;
+  const [job] = (await repeatIfLost(() => call('claimFromQueue', claim))).jobs;
   unanswered.set(undefined);
   if (job === undefined) return false;
   // A user who takes a lost task again keeps the text that they had typed.
@@ -165,11 +170,8 @@ export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
   reporting.add(getLeaseKey(job));
   change(job, { report, refusal: undefined });
   try {
-    const end = await call(report.name, {
-      ...report.body,
-      id: job.id,
-      fencing_token: job.fencing_token,
-    });
+    const input = { ...report.body, id: job.id, fencing_token: job.fencing_token };
+    const end = await repeatIfLost(() => call(report.name, input));
     dismissJob(job);
     loadOverview();
     notify(OUTCOMES[end.outcome] ?? 'Released. Others can take it.');
@@ -183,9 +185,7 @@ export async function reportJob(job: LeasedJob, wanted: Report): Promise<void> {
 
 /** Keeps the reason why a report can't be stored, until the user sends the next one. */
 export function refuse({ job, form = {} }: TakenJob, error: unknown): void {
-  const refusal = job.result_schema
-    ? describeRefusal(job.result_schema, form, error)
-    : { fields: {}, what: describe(error).what };
+  const refusal = describeRefusal(job.result_schema, form, error);
   const state = findTaken(job)?.state === 'cancelling' ? 'cancelling' : 'held';
   change(job, { state, report: undefined, refusal });
 }

@@ -33,9 +33,9 @@ import {
 import { runText, viewerZone } from '../../parts/format.ts';
 import { Icon } from '../../parts/icon.tsx';
 import { chooseQueue, JOB_FIELDS, JOB_OPTIONS, TypeField } from '../../parts/job-fields.tsx';
-import { Button, Failure, Link, Loading } from '../../parts/parts.tsx';
+import { Button, Failure, Link, Loading, NeedsScope } from '../../parts/parts.tsx';
 import { isRejected, Problem } from '../../problem.ts';
-import { jobPath, pathTo, withQuery } from '../../router.ts';
+import { jobPath, pathTo } from '../../router.ts';
 
 interface Props {
   /** The schedule to edit, or undefined when creating a schedule. */
@@ -111,6 +111,7 @@ export function ScheduleForm({ schedule, changed, isGone }: Props) {
           <FormChanges form={form} />
         </p>
       )}
+      <NeedsScope to="change this" />
       {may('operate') && (
         <div class="send">
           {problem && <ProblemLine>{problem}</ProblemLine>}
@@ -308,7 +309,7 @@ function Preview(props: {
   readonly isPaused: boolean;
 }) {
   const { cron, timeZone, isPaused } = props;
-  const { value: runs } = useRuns(cron, timeZone);
+  const runs = useRuns([{ cron, time_zone: timeZone }]).value?.[0];
   const inCron = cronProblem(cron) ?? (runs?.length === 0 ? 'has no more runs' : undefined);
   const inZone = zoneProblem(timeZone);
   return (
@@ -348,19 +349,29 @@ export function cronWords(cron: string): string {
 }
 
 /**
- * Loads the next five run times in epoch milliseconds, or with `week`, at most one per hour for seven
- * days. The list is empty if the cron expression or time zone is invalid.
+ * Loads each schedule's next five run times in epoch milliseconds, or with `week`, at most one per
+ * hour for seven days. A list is empty if its cron expression or time zone is invalid.
  *
  * @param week the hour in which the week begins. It loads again when that changes
  */
-export function useRuns(cron: string, time_zone: string, week?: string): Loaded<number[]> {
-  const path = withQuery(`${mount.dashboard}/schedule-runs`, { cron, time_zone, week });
-  return useResource([path], {
+export function useRuns(
+  schedules: readonly Pick<ScheduleAnswer, 'cron' | 'time_zone'>[],
+  week?: string,
+): Loaded<number[][]> {
+  const keys = schedules.map(({ cron, time_zone }) =>
+    (cronProblem(cron) ?? zoneProblem(time_zone))
+      ? ''
+      : String(new URLSearchParams({ cron, time_zone })),
+  );
+  return useResource([keys, week], {
     async load(signal) {
-      if (cronProblem(cron) ?? zoneProblem(time_zone)) return [];
-      const response = await fetch(path, { signal });
+      const wanted = [...new Set(keys)].filter(Boolean);
+      if (wanted.length === 0) return keys.map(() => []);
+      const query = [...wanted, ...(week ? [`week=${week}`] : [])].join('&');
+      const response = await fetch(`${mount.dashboard}/schedule-runs?${query}`, { signal });
       if (!response.ok) throw new Problem('The run times could not be loaded.');
-      return (await response.json()) as number[];
+      const runs = (await response.json()) as number[][];
+      return keys.map((key) => runs[wanted.indexOf(key)] ?? []);
     },
   });
 }

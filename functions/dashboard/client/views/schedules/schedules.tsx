@@ -188,6 +188,8 @@ const MAX_ROWS = 12;
 function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] }) {
   const now = Math.floor(clock.peek() / 60_000) * 60_000;
   const days = [1, 2, 3, 4, 5, 6, 7].map((day) => midnight(now, day));
+  const shown = schedules.slice(0, MAX_ROWS);
+  const { value, error, reload } = useRuns(shown, String(Math.floor(now / HOUR_MS)));
   return (
     <section class="section week" aria-labelledby="week-title">
       <div class="section-head">
@@ -197,9 +199,10 @@ function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] })
           {schedules.length > MAX_ROWS && `, first ${MAX_ROWS} schedules`}
         </span>
       </div>
+      <Failure error={error} retry={reload} />
       <ol>
-        {schedules.slice(0, MAX_ROWS).map((schedule) => (
-          <Row key={schedule.name} schedule={schedule} now={now} />
+        {shown.map((schedule, at) => (
+          <Row key={schedule.name} schedule={schedule} runs={value?.[at] ?? []} now={now} />
         ))}
         <li key="" class="days" aria-hidden="true">
           {days.map((day) => (
@@ -214,9 +217,12 @@ function Week({ schedules }: { readonly schedules: readonly ScheduleSummary[] })
   );
 }
 
-function Row({ schedule, now }: { readonly schedule: ScheduleSummary; readonly now: number }) {
-  const hour = String(Math.floor(now / HOUR_MS));
-  const runs = useRuns(schedule.cron, schedule.time_zone, hour).value ?? [];
+function Row(props: {
+  readonly schedule: ScheduleSummary;
+  readonly runs: readonly number[];
+  readonly now: number;
+}) {
+  const { schedule, runs, now } = props;
   const [look, path] = schedule.paused
     ? ['off', 'M0 7H168']
     : runs.length >= WEEK_MS / HOUR_MS
