@@ -7,7 +7,6 @@ import { build } from 'esbuild';
 import type pg from 'pg';
 
 import { freePort } from '../../../infra/dev/processes.ts';
-import { migrate } from '../../../infra/migrate.ts';
 import { AUTH_SECRET } from '../../hosts/support/host.ts';
 import { createApp } from '../../hosts/package/support/app.ts';
 import type { App } from '../../hosts/package/support/app.ts';
@@ -87,7 +86,7 @@ export function linkPeers(app: App): void {
 /** Creates the database that each round copies: with the system's tables and the backlog, vacuumed and analyzed. */
 export async function createTemplate(trial: Trial): Promise<BenchDatabase> {
   const template = await trial.server.database(`template_${trial.system}`);
-  if (trial.system.startsWith('leasehold')) await migrate({ connectionString: template.url });
+  if (trial.system.startsWith('leasehold')) await migrateWith(trial.app, template);
   const producer = await startProcess(trial, template, await freePort());
   await producer.call('fill');
   await producer.end();
