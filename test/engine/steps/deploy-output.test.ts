@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 
+import { TransientError } from '../../../functions/package/index.ts';
 import type { JobContext } from '../../../functions/package/index.ts';
 import type { Script } from '../../support/flow-app.ts';
 import { rest, SUCCEEDED, useDeploys } from './support/deploys.ts';
@@ -175,4 +176,26 @@ test('a stopped job streams nothing of its other branch', async () => {
   deploy(toScript('B new rest'));
   expect(await runLater()).toMatchObject({ code: 'step_not_reached' });
   expect(await readOutput(id)).toEqual({ stream: 'A', log: 'AB' });
+});
+
+test("text is kept if the replay's next call belongs to another branch", async () => {
+  const id = await start(async (ctx) => {
+    const isFirst = ctx.fencingToken === '1';
+    const { promise: isSaid, resolve } = Promise.withResolvers<void>();
+    const flaky = async () => {
+      // The replay's query is slower, so this call comes after the other branch's text.
+      if (!isFirst) await isSaid;
+      await ctx.step('flaky', () => {
+        if (isFirst) throw new TransientError('The partner is busy.');
+      });
+    };
+    const greet = async () => {
+      await ctx.step('greet', () => sleep(100));
+      ctx.stream('A');
+      resolve();
+    };
+    await Promise.all([flaky(), greet()]);
+  });
+  await expect.poll(() => runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toMatchObject({ stream: 'A' });
 });
