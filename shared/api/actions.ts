@@ -6,9 +6,10 @@
  * unknown job gets the outcome `not_found` rather than an HTTP error. So does the id of a job that
  * the caller can't access.
  *
- * To retry, cancel or delete dead jobs, the caller must give a reason. Selecting dead jobs by filter takes two requests: a dry
- * run counts the matches, and the real request must confirm that count. Repeating a request with the same `Idempotency-Key` is a
- * no-op, even if a job has died again since.
+ * To retry or delete jobs, or to cancel the state `dead`, the caller must give a reason. By filter,
+ * that takes two requests: a dry run counts the matches, and the real request must confirm that
+ * count. A cancel by id, key or tag needs neither, because it calls off that work in any state.
+ * Repeating a request with the same `Idempotency-Key` is a no-op, even if a job has died again since.
  */
 import * as z from 'zod';
 
@@ -229,18 +230,23 @@ function checkSelection(
 
 const rerunRequest = named(
   'RerunRequest',
-  z.strictObject(
-    {
-      job: jobRef,
-      reason,
-      state: oneOf(['succeeded'])
-        .optional()
-        .meta({ description: 'makes the call take only a succeeded job' }),
-      id: jobId.optional().meta({ description: "is the new job's id, a version 7 UUID" }),
-      stopped_until: stoppedUntil,
-    },
-    stating('must be an object with "job" and "reason"'),
-  ),
+  z
+    .strictObject(
+      {
+        job: jobRef,
+        reason,
+        state: oneOf(['succeeded'])
+          .optional()
+          .meta({ description: 'makes the call take only a succeeded job' }),
+        id: jobId.optional().meta({ description: "is the new job's id, a version 7 UUID" }),
+        stopped_until: stoppedUntil,
+      },
+      stating('must be an object with "job" and "reason"'),
+    )
+    .refine(({ state, stopped_until }) => !state || !stopped_until, {
+      path: ['stopped_until'],
+      message: 'does not apply to the "state" "succeeded"',
+    }),
 );
 
 const rerunManyRequest = named(
@@ -328,6 +334,11 @@ const signalRequest = named(
       payload: jsonWithin(MAX_PAYLOAD_BYTES).optional(),
       payload_types: typeAnnotations.optional(),
       signal_id: checkedUuid().optional(),
+      step: stepName
+        .optional()
+        .describe(
+          'is the only wait that may take the signal. If it is over, the outcome is `ended`',
+        ),
     },
     stating('must be an object with "job" and "name"'),
   ),

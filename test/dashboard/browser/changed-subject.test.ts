@@ -106,6 +106,26 @@ withBrowser('a subject that changes', () => {
       await change(queue, id);
     },
   });
+  const awaitReply = async (queue: string, step: string) =>
+    (await agent.claim(queue)).wait(step, 'signal', { signals: ['reply'] });
+  const WAITS = {
+    start: async (queue: string) => {
+      const [id = ''] = await addJobs(agent, queue, 1);
+      await awaitReply(queue, 'refund?');
+      return id;
+    },
+    change: async (queue: string, job: string) => {
+      await agent.call('POST', '/v1/jobs/signal', { job, name: 'reply' });
+      const again = await agent.claim(queue);
+      for (const step of ['refund?', 'close?'])
+        await again.wait(step, 'signal', { signals: ['reply'] });
+    },
+  };
+  const ENDS = {
+    start: async (queue: string) => (await addJobs(agent, queue, 1))[0] ?? '',
+    change: async (queue: string) => (await agent.claim(queue)).complete(),
+  };
+  const NEXT_YEAR = `${new Date().getFullYear() + 1}-06-02T03:04`;
   const MOVED = 'has moved on since you saw it';
 
   test.for([
@@ -120,18 +140,24 @@ withBrowser('a subject that changes', () => {
     ['Assign', 'Note', 'Save', MOVED, ASKS],
     ['Assign', 'Note', 'Save', MOVED, DIES],
     ['It happened', 'Result', 'It happened', 'it has run again', CRASHES],
-  ] as const)('%s is refused, and keeps its text', async ([button, field, send, refusal, job]) => {
+    ['Send signal', 'Payload', 'Send the signal', 'no longer waits', WAITS, '"yes"'],
+    ['Reschedule', 'Run at', 'Reschedule the job', 'running or has ended', ENDS, NEXT_YEAR],
+    ['Priority', 'Urgent', 'Change the job', 'running or has ended', ENDS],
+  ] as const)('%s is refused, and keeps its text', async (row) => {
+    const [button, field, send, refusal, job, text = 'Yes, go ahead'] = row;
     const queue = `q${crypto.randomUUID()}`;
     const id = await job.start(queue);
     const page = await open(`/jobs/${id}`);
     await press(page, button);
     const dialog = page.getByRole('dialog');
-    await dialog.getByLabel(field).fill('Yes, go ahead');
+    const input = dialog.getByLabel(field);
+    const isChoice = button === 'Priority';
+    await (isChoice ? input.check() : input.fill(text));
     await job.change(queue, id);
     const { state, attempts, run_at, steps, dead, escalated } = await dashboard.worker.job(id);
     await press(dialog, send);
     await dialog.getByRole('alert').getByText(refusal).waitFor();
-    expect(await dialog.getByLabel(field).inputValue()).toBe('Yes, go ahead');
+    expect(await (isChoice ? input.isChecked() : input.inputValue())).toBe(isChoice || text);
     const before = { state, attempts, run_at, steps, dead, escalated, lease: null };
     expect(await dashboard.worker.job(id)).toMatchObject(before);
   });
@@ -145,6 +171,8 @@ withBrowser('a subject that changes', () => {
     const first = await dashboard.worker.job(job);
     await DIES.change('rerun', job);
     expect(await rerun(first)).toMatchObject({ outcome: 'changed' });
+    const body = { job, reason: 'Again', state: 'succeeded', stopped_until: first.dead?.since };
+    await expect(agent.call('POST', '/v1/jobs/rerun', body)).rejects.toThrow('does not apply');
     expect(await rerun(await dashboard.worker.job(job))).toMatchObject({ outcome: 'added' });
   });
 

@@ -4,7 +4,7 @@ import type { SendOptions } from '../../../../../shared/client/connection.ts';
 import { resolveMatching, toDryRun } from '../../../../../shared/client/resolve-matching.ts';
 import type { DryRun, ActionResponse } from '../../../../../shared/api/actions.ts';
 import type { RetriesRun } from '../../../../../shared/api/jobs.ts';
-import type { Job, JobSummary } from '../../../../../shared/jobs/schemas.ts';
+import type { Job, JobStep, JobSummary } from '../../../../../shared/jobs/schemas.ts';
 import { waitsInStep } from '../../../../../shared/jobs/states.ts';
 import { MAX_RESOLVED_JOBS } from '../../../../../shared/lib/limits.ts';
 import type { ErrorGroup } from '../../../../../shared/api/stats.ts';
@@ -567,13 +567,12 @@ export function cancelAction(jobs: Jobs): AskedAction {
   };
 }
 
-const SIGNAL_OUTCOMES: Readonly<Record<string, string>> = {
-  buffered: 'The signal is saved until the job reads it.',
-  ended: 'The job had already ended.',
-};
-
-/** @param chosen the signal name to prefill in the dialog */
-export function signalAction(job: Job, chosen?: string): AskedAction {
+/**
+ * @param chosen the signal name to prefill in the dialog
+ * @param wait the step in whose row the user has chosen it
+ */
+export function signalAction(job: Job, chosen?: string, wait?: JobStep): AskedAction {
+  const waits = wait ? [wait, ...job.steps] : job.steps;
   const names = [...new Set(job.steps.flatMap(getAwaitedSignals))];
   const signal_id = newUuid();
   return {
@@ -596,10 +595,15 @@ export function signalAction(job: Job, chosen?: string): AskedAction {
     async run({ name = '', payload: data }) {
       const { value: payload, problem } = readJson(data || 'null');
       if (problem) throw new Problem(problem, 'payload');
-      const { outcome = '' } = requireChange(
-        await call('signalJob', { job: job.id, name, payload, signal_id }),
+      // Otherwise the job's next wait for this name would get it, if a colleague was first.
+      const step = waits.find((one) => getAwaitedSignals(one).includes(name))?.name;
+      const { outcome } = requireChange(
+        await call('signalJob', { job: job.id, name, payload, signal_id, step }),
       );
-      return SIGNAL_OUTCOMES[outcome] ?? 'The job received the signal.';
+      if (outcome === 'ended') throw new Problem('The job no longer waits for this signal.');
+      return outcome === 'buffered'
+        ? 'The signal is saved until the job reads it.'
+        : 'The job received the signal.';
     },
   };
 }

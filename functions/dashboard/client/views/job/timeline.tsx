@@ -352,7 +352,7 @@ export function StepNeeds({ job, step }: Props) {
       )}
       {may('signal') &&
         getAwaitedSignals(step).map((signal) => (
-          <Button class="little" onClick={() => ask(signalAction(job, signal))}>
+          <Button class="little" onClick={() => ask(signalAction(job, signal, step))}>
             <span class="clip">Send “{signal}”</span>
           </Button>
         ))}
