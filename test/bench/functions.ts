@@ -93,6 +93,7 @@ function raceTables(races: readonly Race[], systems: readonly SystemName[]): Tab
         'rate ÷ minimal',
         'most at once',
         'statements per job',
+        'claims per job',
         '$ per million',
       ],
       rows: backlogs.flatMap((race) =>
@@ -102,6 +103,7 @@ function raceTables(races: readonly Race[], systems: readonly SystemName[]): Tab
           shareOfMinimal(race, system),
           median(samples(race, system, 'peak')),
           median(samples(race, system, 'statements')),
+          median(samples(race, system, 'claims')),
           dollarsPerMillion(race.rounds.get(system) ?? []),
         ]),
       ),

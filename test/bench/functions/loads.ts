@@ -23,6 +23,8 @@ export interface Load {
 export interface WorkerdLoad extends Load {
   /** The app's option. Without it, the default of 100 applies. */
   readonly maxConcurrency?: number;
+  /** Cloudflare's plan. On the free one, which is the default, its budget of subrequests pauses jobs. */
+  readonly plan?: 'paid';
   readonly roundTripMs?: number;
   /** Jobs are added one by one, with this pause. Without it, they are added as one list. */
   readonly gapMs?: number;
@@ -51,6 +53,7 @@ export const WORKERD_LOADS: readonly WorkerdLoad[] = [
   ...atBothDistances({ name: 'one-key', jobs: 60, ...KEY }, 1.1, 1.5),
   ...atBothDistances({ name: 'fails-once', kind: 'fails-once', jobs: 150, ...TEN }, 0.7, 0.9),
   ...atBothDistances({ name: 'five-steps', kind: 'five-steps', jobs: 100, ...TEN }, 0.5, 0.75),
+  { name: 'five-steps-paid', kind: 'five-steps', jobs: 100, ...TEN, plan: 'paid' },
   ...atBothDistances({ name: 'finish', kind: 'finish', jobs: 200, ...TEN }, 0.7, 0.85),
   { name: 'two-connections', jobs: 300, ...TEN, connections: 2 },
   { name: '100-slots', jobs: 600, jobMs: 20, slots: 100 },

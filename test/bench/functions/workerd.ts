@@ -25,6 +25,7 @@ import { runList, runStatement, type Statement } from './statement.ts';
 
 const POOL_SIZE = 20;
 const POLL_MS = 150;
+const CLAIM = /leasehold\.claim_(as_app|after_report)\(|skip locked/;
 const WARM_UP: readonly WorkerdLoad[] = [
   { name: 'warm-up', jobs: 180, jobMs: 0, slots: 10 },
   { name: 'warm-up', jobs: 5, jobMs: 0, slots: 1, hasKey: true },
@@ -44,6 +45,8 @@ export interface Measured extends Billed {
   readonly startMs: number;
   readonly peak: number;
   readonly statements: number;
+  /** Each worker begins with a claim, so by default this also counts the workers' invocations. */
+  readonly claims: number;
   /** The processor time of Postgres's backends for each job, with its enqueue and its wake-ups. */
   readonly postgresMicros: number;
 }
@@ -81,7 +84,7 @@ export async function raceOnWorkerd(
   const stopAll = async (): Promise<void> => {
     for (const stop of stops.splice(0).reverse()) await stop();
   };
-  const deploy = async (system: SystemName, { maxConcurrency, connections }: WorkerdLoad) => {
+  const deploy = async (system: SystemName, { maxConcurrency, connections, plan }: WorkerdLoad) => {
     progress.show(`workerd: starting and warming up ${system}`);
     const isMinimal = system === 'minimal';
     const database = await server.database(`functions_${system}`, isMinimal ? undefined : template);
@@ -101,7 +104,7 @@ export async function raceOnWorkerd(
         compatibilityDate: '2026-11-17',
         compatibilityFlags: [],
         code: await bundle(app, entry, { conditions: ['workerd'], external }),
-        vars: { OPTIONS: JSON.stringify({ ...OPTIONS[system], maxConcurrency }) },
+        vars: { OPTIONS: JSON.stringify({ plan, ...OPTIONS[system], maxConcurrency }) },
         classes: isMinimal ? [] : ['LeaseholdTimer'],
       },
       env: { DATABASE_URL: endpoint.url },
@@ -114,7 +117,9 @@ export async function raceOnWorkerd(
   };
   try {
     await migrateWith(app, template);
-    const groups = Map.groupBy(loads, (load) => `${load.maxConcurrency} ${load.connections}`);
+    const groups = Map.groupBy(loads, (load) =>
+      [load.maxConcurrency, load.connections, load.plan].join(),
+    );
     for (const group of groups.values()) {
       const deployed = [];
       for (const system of systems) deployed.push(await deploy(system, group[0] as WorkerdLoad));
@@ -151,7 +156,7 @@ async function measure(
   const handlers = load.kind === 'fails-once' ? 2 * jobs : jobs;
   await call('/take');
   await readMicros();
-  Object.assign(state, { roundTripMs, statements: 0 });
+  Object.assign(state, { roundTripMs, statements: 0, claims: 0 });
   const deadline = Date.now() + TIMEOUT_MS;
   if (gapMs === undefined) await call('/add', load);
   else
@@ -172,6 +177,7 @@ async function measure(
     startMs: median(runs.map(({ addedAt, startedAt }) => startedAt - addedAt)),
     peak,
     statements: state.statements / jobs,
+    claims: state.claims / jobs,
     postgresMicros: (await readMicros()) / jobs,
     objectRequests: objectRequests / jobs,
     storageWrites: storageWrites / jobs,
@@ -182,10 +188,11 @@ async function measure(
 async function startEndpoint({ url }: BenchDatabase, max = POOL_SIZE) {
   const pool = new pg.Pool({ connectionString: url, max, idleTimeoutMillis: 0 });
   pool.on('error', () => undefined); // dropping the database closes its connections
-  const state = { roundTripMs: 0, statements: 0 };
+  const state = { roundTripMs: 0, statements: 0, claims: 0 };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const statement = (await json(request)) as Statement | { queries: Statement[] };
     state.statements += 1;
+    if ('query' in statement && CLAIM.test(statement.query)) state.claims += 1;
     await sleep(state.roundTripMs);
     const { status, body } = await ('queries' in statement
       ? runList(pool, statement.queries)
