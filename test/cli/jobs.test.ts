@@ -152,6 +152,22 @@ describe('get', () => {
     expect(out).toMatch(/Attempts\n#.*\n1 +failed +cli-tests .*No route to host/);
   });
 
+  test('shows no error that the job has got past', async () => {
+    const id = await add('recovered', '1');
+    const lease = `from leasehold.job_state where job_id = $1`;
+    const query = (text: string) => cli.app.database.pool.query(text, [id]);
+    const claimed = await claim(cli.client, 'recovered');
+    await fail(cli.client, claimed, { error: { code: 'no_route', message: 'No route to host' } });
+    expect((await cli.run(['get', id])).out).toMatch(/\nerror +No route to host/);
+    await query(`select leasehold.edit_job($1, now(), null, 'test')`);
+    await claim(cli.client, 'recovered');
+    await query(
+      `select leasehold.wait(job_id, owner, fencing_token, '[{"name": "rest", "kind": "sleep", "timeout_ms": 60000}]') ${lease}`,
+    );
+    expect((await cli.run(['get', id])).out).not.toMatch(/\nerror /);
+    expect((await cli.run(['list', '--queue', 'recovered'])).out).not.toContain('No route');
+  });
+
   test('shows steps, and their results only with --payload', async () => {
     const job = await startJob(cli.app, 'asking');
     await job.save('load', 'secret');
@@ -256,6 +272,15 @@ describe('list', () => {
     expect((await cli.json<JobPage>(args)).jobs).toMatchObject([{ id }]);
     const later = { now: () => Date.now() + 3 * 86_400_000 };
     expect((await cli.json<JobPage>(args, later)).jobs).toEqual([]);
+  });
+
+  test("reads the filters and pasted text of the dashboard's search", async () => {
+    const id = await add('pasted', '{"customer":"Linh Nguyễn","crates":6}');
+    await add('elsewhere', '{"customer":"Linh Nguyễn","crates":6}');
+    for (const words of [[], ['nguyen,'], ['since:30', 'min'], ['"crates": 6']]) {
+      const { jobs } = await cli.json<JobPage>(['list', 'queue:pasted', ...words]);
+      expect(jobs, words.join(' ')).toMatchObject([{ id }]);
+    }
   });
 
   test('fits the width of the terminal, and uses colours only there', async () => {

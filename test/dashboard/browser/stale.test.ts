@@ -1,4 +1,4 @@
-/** While the database is away, no page claims that all is well, or that it is current. */
+/** No page claims that all is well, or that it is current, while that isn't so. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
 import { asAdmin } from '../../support/server.ts';
@@ -6,6 +6,7 @@ import { createAgent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { addJobs, openLive } from './support/job-pages.ts';
+import { appendEvent, quarantine } from './support/outbox.ts';
 
 const CLAIMS =
   /\bLive\b|No problems found|Keeping up|Idle|up to date ·|No new jobs|Idempotency-Key|Try again\.|(?<!When we last heard: )(?:No jobs are dead|No events are)/;
@@ -56,5 +57,48 @@ withBrowser('a dashboard without its database', () => {
       await page.getByText('Live', { exact: true }).waitFor();
       await page.locator('.failure').first().waitFor({ state: 'detached' });
     }
+  });
+});
+
+withBrowser('a dashboard of an app without jobs', () => {
+  let dashboard: DashboardHarness;
+  beforeAll(async () => {
+    dashboard = await createDashboardHarness();
+  });
+  afterAll(() => dashboard.close());
+
+  test('a quarantined event and 200 behind it hide no failing receiver', async () => {
+    const agent = await createAgent(dashboard, 'shop');
+    const event = { aggregate_type: 'order', aggregate_id: '1', type: 'placed' };
+    await quarantine(dashboard, agent, event, { code: 'http_400', message: 'No' });
+    const down = { code: 'http_503', message: 'Down for repairs' };
+    await quarantine(dashboard, agent, { ...event, aggregate_id: '2' }, down, 'failed');
+    for (let count = 0; count < 200; count += 1) await appendEvent(agent, event);
+    await dashboard.deployment.database.pool.query(
+      `update leasehold.outbox_holds set run_at = now() + '1 h' where run_at is not null`,
+    );
+    const { page } = await dashboard.person();
+    for (const path of ['', '/outbox']) {
+      await openLive(page, path);
+      await page.getByText('1 event could not be sent').waitFor();
+    }
+    await page.getByText('Down for repairs').first().waitFor();
+  });
+
+  test('the next run moves on after a skipped one, which writes no event', async () => {
+    const { page } = await dashboard.person();
+    const next = page.locator('.answer').getByText(/^Next: .* ago/);
+    // The page has loaded the schedules before that run, and nothing tells it of the skip.
+    await page.route('**/v1/schedules?*', async (route) => {
+      const response = await route.fetch({ headers: await route.request().allHeaders() });
+      const json = await response.json();
+      json.schedules[0].next_slot_at = new Date(Date.now() - 300_000);
+      await route.fulfill({ response, json });
+    });
+    await openLive(page, '/schedules');
+    await next.waitFor();
+    await page.unrouteAll({ behavior: 'wait' });
+    await next.waitFor({ state: 'detached' });
+    expect(await page.locator('.answer').innerText()).toMatch(/^Next: /);
   });
 });

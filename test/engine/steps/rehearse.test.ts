@@ -103,6 +103,13 @@ test.each<[string, Script]>([
   await expect(runOnce(jobOf(script))).rejects.toThrow(message);
 });
 
+test.each(['signals', 'events'])('runOnce says that %s must be an array', async (name) => {
+  const job = jobOf((ctx) => ctx.waitFor('a'));
+  await expect(runOnce(job, undefined, { [name]: { a: 1 } })).rejects.toThrow(
+    `${name}: must be an array`,
+  );
+});
+
 test('a step in runBatch fails all jobs of the call, and none hangs', async () => {
   const job = defineJob({
     type: 'batch',

@@ -18,19 +18,20 @@ export async function appendEvent(agent: Agent, event: Named): Promise<string> {
   return id;
 }
 
-/** A relay claims the waiting events and its receiver rejects them, so they are quarantined. */
+/** A relay claims the waiting events and its receiver rejects them, so they are quarantined. With `failed`, they wait for a retry instead. */
 export async function quarantine(
   { deployment }: DashboardHarness,
   agent: Agent,
   event: Named,
   error: { readonly code: string; readonly message: string },
+  outcome: 'rejected' | 'failed' = 'rejected',
 ): Promise<string> {
   const id = await appendEvent(agent, event);
   const { sql } = deployment.database;
   const batch = await claimed(sql);
   const results = batch.events.map(({ id: one, attempt }) => ({
     id: one,
-    outcome: 'rejected' as const,
+    outcome,
     attempt,
     error,
   }));
