@@ -134,6 +134,8 @@ begin
     return 'cancelled_since';
   end if;
   -- An event from before the job's end would have cancelled it. Later ones are kept for 7 days.
-  return case when j.is_cancel_erased or v_finished_at < clock_timestamp() - interval '7 days' then 'maybe_cancelled' end;
+  -- The caller's row may be from before an erasure, so read the mark in the snapshot of the events.
+  return case when (select x.is_cancel_erased from leasehold.jobs x where x.id = j.id)
+    or v_finished_at < clock_timestamp() - interval '7 days' then 'maybe_cancelled' end;
 end
 $$;

@@ -89,6 +89,13 @@ export const HARMLESS: readonly Excuse[] = [
     what: /lease_lost/,
   },
   {
+    name: 'a claim passes the job of a list that is being edited, and starts the next one',
+    reason: 'A claim skips locked jobs. The edit then says that the other job has started.',
+    kind: 'answer',
+    where: /^edit_list: edit \/ claim$/,
+    what: /"edited",.*"not_pending"/,
+  },
+  {
     name: 'a job that is added while its queue is deleted dies as queue_deleted',
     reason:
       "It then waits for a person. To prevent that, every enqueue would have to lock its queue's row. See delete_queue.sql.",

@@ -19,8 +19,8 @@ export const UNREACHED: readonly { routines: readonly string[]; reason: string }
       "It needs a replication slot, which can't be restored between two races. The tests of change data capture have a real one.",
   },
   {
-    routines: ['is_from_newer_build'],
-    reason: 'It is one statement that changes nothing.',
+    routines: ['is_from_newer_build', 'is_running'],
+    reason: 'Each is one statement that changes nothing.',
   },
   {
     routines: ['is_unlocked'],

@@ -22,6 +22,7 @@ import {
   reschedule,
   start,
   step,
+  underLease,
   wakeAndClaim,
 } from '../calls.ts';
 import type { Scene, Scenes } from '../scene.ts';
@@ -201,6 +202,26 @@ export const CHILD_SCENES: Scenes = {
       claim: claim(),
       cancel: cancel('p'),
       cancel_c: cancel('c'),
+    },
+  },
+  // The parent stores what its child's schema has made of the result.
+  parsed_result: {
+    given: [
+      start('p', parentOf([['a']])),
+      step('p'),
+      claim(),
+      complete('a'),
+      underLease('wait', 'p', {
+        waits: [{ name: 'c/joined', kind: 'join', options: { parse: ['t'] } }],
+      }),
+    ],
+    calls: {
+      parse: underLease('save_parsed', 'p', {
+        name: 'c/joined',
+        parsed: [{ position: 1, result: 7 }],
+      }),
+      cancel: cancel('p'),
+      delete: onList('delete_jobs', 'a'),
     },
   },
 };

@@ -310,4 +310,19 @@ export const KEY_SCENES: Scenes = {
       signal_tx: signalInTransaction('a', 1),
     },
   },
+  // Each job of a list replaces the one before it.
+  replace_list: {
+    given: [add('a', REPLACE)],
+    calls: {
+      list: (app) =>
+        app.call('enqueue_batch', {
+          jobs: [...'bcdefg'].map((name) => app.toJob(name, REPLACE)),
+          actor: 'app',
+        }),
+      replace: add('h', REPLACE),
+      claim: claim(),
+      cancel: cancel('a'),
+    },
+    races: (a, b) => a !== b && [a, b].includes('list'),
+  },
 };

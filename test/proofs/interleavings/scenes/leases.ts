@@ -28,6 +28,7 @@ import {
   KEY,
   onJob,
   onList,
+  others,
   pass,
   passSlot,
   pauseQueue,
@@ -58,6 +59,12 @@ const allowRunning =
     if (count > most) throw new Error(`${count} jobs are running.`);
   };
 const withSlots = claim({ limit: 2, slots: { max_concurrency: 2, served: ['q', 'r'] } });
+
+const backfill = call('rerun_many', (app) => ({
+  job_ids: [app.id('a')],
+  id: app.id('r'),
+  ...BY_OPERATOR,
+}));
 
 export const LEASE_SCENES: Scenes = {
   // The dispatcher is about to go to sleep, and must not miss what the app commits meanwhile.
@@ -304,13 +311,34 @@ export const LEASE_SCENES: Scenes = {
   },
   backfill: {
     given: [start('a'), complete('a')],
-    calls: {
-      backfill: call('rerun_many', (app) => ({
-        job_ids: [app.id('a')],
-        id: app.id('r'),
-        ...BY_OPERATOR,
+    calls: { backfill, delete: onList('delete_jobs', 'a') },
+  },
+  // The event that would have cancelled the job is erased, and the backfill must still leave it out.
+  backfill_cancelled: {
+    given: [
+      start('a', { cancel_on: ['paid'] }),
+      complete('a'),
+      call('publish_events', (app) => ({
+        deliveries: {},
+        jobs: [],
+        keyed: [{ id: app.id('e'), topic: 'paid', payload: '1', tags: ['user'] }],
+        actor: 'app',
       })),
-      delete: onList('delete_jobs', 'a'),
+      others,
+    ],
+    calls: { backfill, erase: call('delete_jobs', { ...BY_OPERATOR, tag: 'user' }) },
+  },
+  edit_list: {
+    given: [add('a'), add('b')],
+    calls: {
+      edit: ask('edit_jobs', (app) => ({
+        job_ids: [app.id('b'), app.id('a')],
+        run_at: app.in(60),
+        priority: null,
+        actor: 'op',
+      })),
+      claim: claim(),
+      cancel: cancel('b'),
     },
   },
   waits_for_code: {

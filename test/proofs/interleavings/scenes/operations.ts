@@ -199,6 +199,11 @@ export const OPERATION_SCENES: Scenes = {
       add: add('c', { tags: ['user'] }),
     },
   },
+  sign_out: {
+    given: [],
+    calls: { end: call('end_session', (app) => ({ session_id: SAME_ID, expires_at: app.in(60) })) },
+    compares: 'select id from leasehold.ended_sessions',
+  },
   // A job whose row breaks every claim of its queue.
   broken: {
     given: [
