@@ -41,7 +41,7 @@ export const packageBench: Bench<{
         const trials = SYSTEMS_BY_KIND[load.kind]
           .filter((system) => systems.includes(system))
           .map((system) => {
-            const jobs = Math.max(3, Math.round(load.jobs * scale * (load.share?.[system] ?? 1)));
+            const jobs = Math.max(3, Math.round(load.jobs * scale));
             return { app, server, system, load, jobs };
           });
         // Each job of a `latency` load is a sample of its own.

@@ -23,8 +23,8 @@ export interface Load {
   readonly types?: number;
   /** How long the job with this index waits, in ms. Default: it returns at once. */
   readonly waitMs?: (index: number) => number;
-  /** A system that would need half a minute gets only this share of the jobs. */
-  readonly share?: Partial<Record<SystemName, number>>;
+  /** Each slot of pg-boss fetches this many jobs. Otherwise one fetch fills all of its slots. */
+  readonly jobsPerSlot?: number;
   /** The least ratio of Leasehold's rate to that of another system. */
   readonly targets?: Partial<Record<SystemName, number>>;
 }
@@ -39,6 +39,7 @@ export const LOADS: readonly Load[] = [
     kind: 'backlog',
     jobs: 10_000,
     concurrency: 10,
+    jobsPerSlot: 50,
     targets: { 'pg-boss': 0.97 },
   },
   {
@@ -47,6 +48,7 @@ export const LOADS: readonly Load[] = [
     jobs: 5000,
     concurrency: 100,
     waitMs: () => 20,
+    jobsPerSlot: 50,
     targets: { 'graphile-batched': 0.85, 'pg-boss': 0.97 },
   },
   {
@@ -63,7 +65,7 @@ export const LOADS: readonly Load[] = [
     jobs: 2000,
     concurrency: 20,
     waitMs: (index) => (index % 20 === 0 ? 300 : 0),
-    share: { 'pg-boss': 0.05 },
+    jobsPerSlot: 50,
     targets: { 'graphile-batched': 0.95, 'pg-boss': 0.97 },
   },
   {

@@ -183,13 +183,16 @@ async function openPgBoss({ load, run }: SystemOptions): Promise<System> {
     },
     start: async () => {
       await boss.start();
+      const { concurrency, jobsPerSlot } = load;
       const options = {
-        batchSize: load.concurrency,
+        localConcurrency: jobsPerSlot ? concurrency : 1,
+        batchSize: jobsPerSlot ?? concurrency,
         burstWhenBatchFull: true,
         pollingIntervalSeconds: 0.5, // the least that it allows
       };
       const runAll = async (jobs: readonly { data: Payload }[]): Promise<void> => {
-        await Promise.all(jobs.map(({ data }) => run(data)));
+        if (jobsPerSlot) for (const { data } of jobs) await run(data);
+        else await Promise.all(jobs.map(({ data }) => run(data)));
       };
       await Promise.all(types.map((type) => boss.work(type, options, runAll)));
     },

@@ -175,6 +175,16 @@ describe('someone who has unsubscribed gets no mail', () => {
       expect(await run()).toEqual(['b']);
     },
   );
+
+  test('if that erasure commits after the backfill has read the job', async () => {
+    await send(['a']);
+    await jobs.publish(left, { to: 'a' }, { tags: ['event'] });
+    await settle();
+    const { rows } = await pool.query('select j::text as before from leasehold.jobs j');
+    await jobs.deleteMany({ where: { tag: 'event' } });
+    const why = await pool.query(`select leasehold.why_no_backfill($1, '{}')`, [rows[0].before]);
+    expect(why.rows).toEqual([{ why_no_backfill: 'maybe_cancelled' }]);
+  });
 });
 
 test("an undo is left out, and a child's reruns are erased by its parent's tag", async () => {
