@@ -1,6 +1,7 @@
 /** No page claims that all is well, or that it is current, while that isn't so. */
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 
+import { claim } from '../../engine/outbox/support/shard-calls.ts';
 import { asAdmin } from '../../support/server.ts';
 import { createAgent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
@@ -71,9 +72,11 @@ withBrowser('a dashboard of an app without jobs', () => {
     const agent = await createAgent(dashboard, 'shop');
     const event = { aggregate_type: 'order', aggregate_id: '1', type: 'placed' };
     await quarantine(dashboard, agent, event, { code: 'http_400', message: 'No' });
+    for (let count = 0; count < 200; count += 1) await appendEvent(agent, event);
+    // A relay finds that they are held.
+    expect(await claim(dashboard.deployment.database.sql)).toBeUndefined();
     const down = { code: 'http_503', message: 'Down for repairs' };
     await quarantine(dashboard, agent, { ...event, aggregate_id: '2' }, down, 'failed');
-    for (let count = 0; count < 200; count += 1) await appendEvent(agent, event);
     await dashboard.deployment.database.pool.query(
       `update leasehold.outbox_holds set run_at = now() + '1 h' where run_at is not null`,
     );
@@ -82,7 +85,8 @@ withBrowser('a dashboard of an app without jobs', () => {
       await openLive(page, path);
       await page.getByText('1 event could not be sent').waitFor();
     }
-    await page.getByText('Down for repairs').first().waitFor();
+    const waiting = page.getByRole('region', { name: 'Waiting for a retry' });
+    await waiting.getByText('Down for repairs').waitFor();
   });
 
   test('the next run moves on after a skipped one, which writes no event', async () => {
