@@ -41,10 +41,14 @@ export function* checkUnits({ jobs, notes }: Evidence): Iterable<string> {
       events.findLast((one) => one.type === 'claimed' && one.at < at + 1),
     );
     const last = { from: runs.at(-1)?.at ?? 0, to: events.at(-1)?.at ?? 0 };
+    let isResuming = false;
     return runs.flatMap(({ at }, index) => {
       const [before, claim] = [claims[index - 1], claims[index]];
       const end = before && events.find((one) => one.endsAttempt && one.id > before.id);
-      const isPaid = end?.type === 'suspended' || before === claim;
+      // A job that stops for other code as it resumes has yet to resume, which is free.
+      const isDeclined = end?.type === 'released' && end.error !== null;
+      isResuming = end?.type === 'suspended' || (isResuming && isDeclined);
+      const isPaid = isResuming || before === claim;
       return isPaid ? [] : [{ uses: planned?.uses ?? [], since: claim?.at ?? 0, at, end: last }];
     });
   });
