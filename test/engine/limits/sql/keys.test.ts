@@ -203,6 +203,18 @@ test('a job that resumes pays its rate again only after a crash', async () => {
   expect(await debts()).toEqual([1]);
 });
 
+test('a job that stops for other code as it resumes still pays nothing', async () => {
+  const job = await scene.start();
+  await scene.waitFor(job);
+  await scene.signal(job);
+  const { job_id, owner, fencing_token } = await scene.claim();
+  const error = { code: 'step_not_reached', message: 'Mark it.' };
+  await scene.value('leasehold.decline($1, $2, $3, $4)', job_id, owner, fencing_token, error);
+  await scene.value(`leasehold.retry($1, 'Go on', 'maria', p_anyway => true)`, `["${job_id}"]`);
+  await acquire(await scene.claim());
+  expect(await debts()).toEqual([0]);
+});
+
 test('a permit counts neither while its job waits, nor for the next lease', async () => {
   const job = await scene.start();
   await acquire(job, PLAN);
