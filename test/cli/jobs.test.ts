@@ -279,7 +279,7 @@ describe('list', () => {
     await add('elsewhere', '{"customer":"Linh Nguyễn","crates":6}');
     for (const words of [[], ['nguyen,'], ['since:30', 'min'], ['"crates": 6']]) {
       const { jobs } = await cli.json<JobPage>(['list', 'queue:pasted', ...words]);
-      expect(jobs, words.join(' ')).toMatchObject([{ id }]);
+      expect({ words, jobs }).toMatchObject({ jobs: [{ id }] });
     }
   });
 

@@ -316,7 +316,7 @@ export const KEY_SCENES: Scenes = {
     calls: {
       list: (app) =>
         app.call('enqueue_batch', {
-          jobs: [...'bcdefg'].map((name) => app.toJob(name, REPLACE)),
+          jobs: 'b c d e f g'.split(' ').map((name) => app.toJob(name, REPLACE)),
           actor: 'app',
         }),
       replace: add('h', REPLACE),
