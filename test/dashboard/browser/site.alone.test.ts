@@ -114,7 +114,7 @@ withBrowser('the site', () => {
       concurrency: 'guides/concurrency',
       'rate limit': 'guides/concurrency',
       outbox: 'guides/outbox',
-      stripe: 'guides/concurrency',
+      stripe: 'guides/define-jobs',
       bullmq: 'guides/coming-from-bullmq',
       'trigger.dev': 'guides/coming-from-trigger-dev',
     };

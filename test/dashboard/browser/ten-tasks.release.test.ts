@@ -314,7 +314,7 @@ withBrowser('the daily tasks', () => {
       await page.reload();
       await expect
         .poll(() => headline.innerText(), { timeout: 10_000 })
-        .toMatch(/^Critical: No job has started for \d\d\smin/);
+        .toMatch(/need attention\.\s+Critical: No job has started for \d\d\smin/);
       expect(await page.getByText('Keeping up').count()).toBe(0);
       expect(await axeFaults(page)).toEqual([]);
       // The headline names the longest silence, which includes the earlier tasks. That of the new job is exact.
