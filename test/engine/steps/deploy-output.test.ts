@@ -199,3 +199,30 @@ test("text is kept if the replay's next call belongs to another branch", async (
   await expect.poll(() => runLater()).toMatchObject(SUCCEEDED);
   expect(await readOutput(id)).toMatchObject({ stream: 'A' });
 });
+
+test("text after a race is kept if the replay's next call is the loser's", async () => {
+  const id = await start(async (ctx) => {
+    const isFirst = ctx.fencingToken === '1';
+    const loser = async () => {
+      if (!isFirst) await sleep(50);
+      await ctx.step('slow', async () => {
+        await sleep(100);
+        if (isFirst) throw new TransientError('The partner is busy.');
+      });
+    };
+    await Promise.race([step(ctx, 'quick'), loser()]);
+    // The first attempt ends before it gets any further.
+    if (isFirst) await new Promise(() => undefined);
+    ctx.stream('A');
+    await sleep(200);
+  });
+  await expect.poll(() => runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toMatchObject({ stream: 'A' });
+});
+
+test('text that a deploy adds right before a finished step stays out of a running job', async () => {
+  const id = await start(toScript('a b rest C'));
+  deploy(toScript('A a B b rest C'));
+  expect(await runLater()).toMatchObject(SUCCEEDED);
+  expect(await readOutput(id)).toEqual({ stream: 'C', log: 'C' });
+});

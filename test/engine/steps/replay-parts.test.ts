@@ -9,19 +9,19 @@ import { Trail } from '../../../shared/steps/trail.ts';
 const done = (name: string) => ({ name, kind: 'step', state: 'done', position: 1 });
 const chunk = (value: unknown) => ({ kind: 'stream', name: 'text', value, after_call: 'a' });
 
-function startReplay(steps: { name: string }[], chunks: object[] = [], isParallel = true) {
+function startReplay(steps: { name: string }[], chunks: object[] = []) {
   const written: unknown[] = [];
   const loaded = new Map(steps.map((step) => [step.name, step]));
-  const replay = new Replay({ loaded, hasConcurrentOutput: isParallel }, chunks, ({ value }) =>
+  const replay = new Replay({ loaded, hasConcurrentOutput: true }, chunks, ({ value }) =>
     written.push(value),
   );
   const write = (value: unknown, name = 'text', kind = 'stream') =>
-    replay.write({ kind, name, value } as Output, '', isParallel);
+    replay.write({ kind, name, value } as Output, '', true);
   return { replay, write, written };
 }
 
 test('held output is dropped only if the next call is a checkpoint', () => {
-  const { replay, write, written } = startReplay([done('a'), done('b'), done('c')], [], false);
+  const { replay, write, written } = startReplay([done('a'), done('b'), done('c')]);
   write('before a checkpoint');
   replay.reach('', 'a');
   write('before a new call');
@@ -34,20 +34,14 @@ test('held output is dropped only if the next call is a checkpoint', () => {
 });
 
 test.each([
-  ['earlier output was concurrent', {}, true, [], ['text']],
-  ['that row is older', { id: '1' }, false, [], ['text']],
-  ['that row is from an earlier attempt', { fencing_token: '1' }, false, [], ['text']],
-  ['other text is stored in its place', {}, true, [chunk('other')], []],
-  ['the code is sequential', {}, false, [], []],
-])('text before a checkpoint, if %s', (_, row, isParallel, chunks, expected) => {
-  const steps = [
-    { ...done('a'), id: '2', fencing_token: '2' },
-    { ...done('b'), id: '3', fencing_token: '2', ...row },
-  ];
-  const { replay, write, written } = startReplay(steps, chunks, isParallel);
+  ['kept', [], ['maybe of another branch']],
+  ['dropped if other text is stored', [chunk('other')], []],
+])('text before an await and a checkpoint is %s', async (_, chunks, expected) => {
+  const { replay, write, written } = startReplay([done('a')], chunks);
+  write('maybe of another branch');
+  await Promise.resolve();
+  write('right before the call');
   replay.reach('', 'a');
-  write('text');
-  replay.reach('', 'b');
   replay.close({ kind: 'returned' });
   expect(written).toEqual(expected);
 });
