@@ -252,6 +252,19 @@ describe('a retry stays on the branch that the handler has taken', () => {
     expect(await detailsOf(id, 'retried')).toMatchObject([{ from_step: 'charge' }]);
   });
 
+  test('a later step that may have happened does not hold back a retry from a step', async () => {
+    const check = () => void ran.push('check');
+    const handler: Script = async (ctx) => {
+      await step(ctx, 'quote');
+      await ctx.step('charge', work('charge'), { check });
+    };
+    const id = await start(handler, ['charge']);
+    await jobs.retry(id, { fromStep: 'quote' });
+    expect(await run()).toEqual(['quote', 'check', 'charge']);
+    const { state, steps } = await stored(id);
+    expect([state, ...steps.map(({ name }) => name)].join()).toBe('succeeded,quote,charge');
+  });
+
   test('all parallel steps that have failed run again, and the others do not', async () => {
     const handler: Script = async (ctx) => {
       const all = ['a', 'b', 'c'].map((name) => step(ctx, name));
