@@ -14,6 +14,8 @@ interface KeyEventRow {
   readonly committed_at: number | null;
   /** For a new job: the job whose end it waits for. */
   readonly after: string | null;
+  /** Whether that job is debounced and was due, so that it keeps its turn before it has begun. */
+  readonly is_after_due: boolean | null;
 }
 
 /**
@@ -24,6 +26,8 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
   `select e.job_id, e.type, j.queue, j.${column} as key, j.key_seq::float8 as key_seq,
      coalesce(q.key_concurrency, 1) as room, coalesce(q.key_after_death, 'block') = 'block' as dead_block,
      e.details ->> 'after' as after,
+     (select a.debounce_until is not null and a.run_at <= e.at from leasehold.jobs a
+      where e.type = 'created' and a.id = (e.details ->> 'after')::uuid) as is_after_due,
      case when current_setting('track_commit_timestamp')::boolean
        then (extract(epoch from pg_xact_commit_timestamp(e.xmin)) * 1000000)::float8 end as committed_at
    from leasehold.job_events e
@@ -34,12 +38,12 @@ const eventsOfKeys = (column: 'ordering_key' | 'dedup_key'): string =>
        'failed', 'snoozed', 'released', 'suspended', 'lease_expired')
    order by j.queue, j.${column}, e.id`;
 
-/** Checks that each dedup key has at most one live job. Once that has begun, one more may wait for its end. */
+/** Checks that each dedup key has at most one live job. Once that has begun or keeps its turn, one more may wait for its end. */
 export async function checkDedupKeys(client: pg.ClientBase, report: ReportBuilder): Promise<void> {
   const live = new Map<string, { hasBegun: boolean }>();
   let key = '';
   for await (const event of streamRows<KeyEventRow>(client, eventsOfKeys('dedup_key'))) {
-    const { job_id: id, type, after } = event;
+    const { job_id: id, type, after, is_after_due } = event;
     const name = `${event.queue} / ${event.key}`;
     if (name !== key) live.clear();
     key = name;
@@ -49,7 +53,8 @@ export async function checkDedupKeys(client: pg.ClientBase, report: ReportBuilde
     else if (type === 'claimed' && live.has(id)) live.set(id, { hasBegun: true });
     else continue;
     const other = [...live].find(
-      ([otherId, { hasBegun }]) => otherId !== id && !(hasBegun && otherId === after),
+      ([otherId, { hasBegun }]) =>
+        otherId !== id && !((hasBegun || is_after_due) && otherId === after),
     );
     // The job that waits is live while the first one continues.
     const continues = type === 'claimed' && live.keys().next().value === id;
