@@ -139,7 +139,8 @@ describe('a retry after a race', () => {
   test('revives no child that lost it', async () => {
     const id = await start(async (ctx) => {
       const { winner } = await ctx.race('banks', {
-        a: () => ctx.call('a', double, -1).catch(() => 'declined'),
+        // Either child may be added first, so a priority decides which one ends first.
+        a: () => ctx.call('a', double, -1, { priority: 'high' }).catch(() => 'declined'),
         b: () => ctx.call('b', double, -2),
       });
       throw new PermanentError(winner, { code: 'unpaid' });
