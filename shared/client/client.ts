@@ -174,7 +174,7 @@ export function buildClient<App, Values extends ValueKind>(
       const { value } = await add(what.map(toNewJob), (jobs) =>
         send('enqueueJobs', { jobs: jobs as NewJob[] }),
       );
-      return value.jobs.map((job) => toEnqueued(job)) as never;
+      return value.jobs.map(toEnqueued) as never;
     },
     get: async (job: Ref, second?: string | GetOptions, third?: GetOptions) => {
       const isTyped = typeof second === 'string';

@@ -205,6 +205,17 @@ test('an event without an id is published once, and needs no idempotency key', a
   expect(network.sent[0]?.key).toBeNull();
 });
 
+test('so is an event for the outbox, whose outcome says that it is new', async () => {
+  network.befall('/events', 'lost');
+  const { api } = network.clientWith({ token: await signToken('outbox') });
+  const event = { type: 'paid', aggregate_type: 'order', aggregate_id: '2' };
+  const { id, ...appended } = await api.appendEvent(event);
+  expect(appended).toMatchObject({ outcome: 'appended', version: 1 });
+  expectSameRequests(2);
+  expect(network.sent[0]?.key).toBeNull();
+  expect(await api.appendEvent({ ...event, id })).toMatchObject({ outcome: 'exists' });
+});
+
 test('only a POST without ids of its own gets an idempotency key', async () => {
   const { client } = network;
   const job = await leaseNewJob('keys');

@@ -94,6 +94,13 @@ test('cancelling 1,000 jobs by their state takes a few statements', async () => 
   expect((await db.pool.query('select from leasehold.job_state')).rowCount).toBe(0);
 });
 
+test('cancelling one job takes two statements', async () => {
+  const added = await jobs.enqueue(item, 1);
+  using query = vi.spyOn(pg.Client.prototype, 'query');
+  expect(await jobs.cancel(added)).toMatchObject({ outcome: 'cancelled' });
+  expect(query).toHaveBeenCalledTimes(2);
+});
+
 test.for([
   ['cancel by keys', (keys) => jobs.cancel(keys)],
   ['cancel without undos', (keys) => jobs.cancel(keys, { skipUndos: true, reason: 'Refunded.' })],
