@@ -4,7 +4,7 @@ import { createAgent } from './support/agent.ts';
 import { createServiceHarness } from './support/dashboard-harness.ts';
 import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
-import { appendEvent, quarantine } from './support/outbox.ts';
+import { appendEvent, failDelivery } from './support/outbox.ts';
 
 /** Markup that would run a script if the page inserted it as HTML. */
 const MARKUP = `<img src=x onerror="window.ran=1"><script>window.ran=1</script>`;
@@ -171,7 +171,7 @@ async function fill(
     aggregate_id: hostile('aggregate id'),
     type: hostile('event type').slice(0, 100),
   };
-  await quarantine(dashboard, agent, event, {
+  await failDelivery(dashboard, agent, event, {
     code: hostile('event code').slice(0, 100),
     message: hostile('event error'),
   });

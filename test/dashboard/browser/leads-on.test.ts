@@ -8,7 +8,7 @@ import { createAgent, type Agent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { addDeadJobs, addJobs, openLive, press } from './support/job-pages.ts';
-import { appendEvent, quarantine } from './support/outbox.ts';
+import { appendEvent, failDelivery } from './support/outbox.ts';
 
 const PHONE = { width: 390, height: 800 };
 const see = (page: Page, text: string) => page.getByText(text).first().waitFor();
@@ -116,7 +116,7 @@ withBrowser('every state', () => {
 
   test('a held event leads to the event that blocks it', async () => {
     const event = { aggregate_type: 'order', aggregate_id: '1', type: 'placed' };
-    const first = await quarantine(dashboard, agent, event, { code: 'http_400', message: 'No' });
+    const first = await failDelivery(dashboard, agent, event, { code: 'http_400', message: 'No' });
     const second = await appendEvent(agent, { ...event, type: 'paid' });
     const page = await open(`/outbox?event=${second}`);
     await link(page, 'An earlier event').click();

@@ -14,7 +14,7 @@ import { axeFaults } from './support/axe.ts';
 import { createDashboardHarness } from './support/dashboard-harness.ts';
 import type { DashboardHarness, Person } from './support/dashboard-harness.ts';
 import { withBrowser } from './support/chromium.ts';
-import { appendEvent, quarantine } from './support/outbox.ts';
+import { appendEvent, failDelivery } from './support/outbox.ts';
 
 const ORDER = { aggregate_type: 'order', type: 'order.placed' };
 const PHONE = { width: 390, height: 844 };
@@ -39,7 +39,7 @@ withBrowser('operations on the dashboard', () => {
 
   test('an event in quarantine is published again with a reason, and the events behind it follow', async () => {
     const order = { ...ORDER, aggregate_id: '4711' };
-    const id = await quarantine(dashboard, agent, order, {
+    const id = await failDelivery(dashboard, agent, order, {
       code: 'no_topic',
       message: 'none fits',
     });
@@ -72,7 +72,7 @@ withBrowser('operations on the dashboard', () => {
 
   test('an event in quarantine is skipped permanently', async () => {
     const order = { ...ORDER, aggregate_id: '4712' };
-    const id = await quarantine(dashboard, agent, order, {
+    const id = await failDelivery(dashboard, agent, order, {
       code: 'too_large',
       message: 'too large',
     });

@@ -7,7 +7,7 @@ import { createAgent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { addJobs, openLive } from './support/job-pages.ts';
-import { appendEvent, quarantine } from './support/outbox.ts';
+import { appendEvent, failDelivery } from './support/outbox.ts';
 
 const CLAIMS =
   /\bLive\b|No problems found|Keeping up|Idle|up to date ·|No new jobs|Idempotency-Key|Try again\.|(?<!When we last heard: )(?:No jobs are dead|No events are)/;
@@ -71,12 +71,12 @@ withBrowser('a dashboard of an app without jobs', () => {
   test('a quarantined event and 200 behind it hide no failing receiver', async () => {
     const agent = await createAgent(dashboard, 'shop');
     const event = { aggregate_type: 'order', aggregate_id: '1', type: 'placed' };
-    await quarantine(dashboard, agent, event, { code: 'http_400', message: 'No' });
+    await failDelivery(dashboard, agent, event, { code: 'http_400', message: 'No' });
     for (let count = 0; count < 200; count += 1) await appendEvent(agent, event);
     // A relay finds that they are held.
     expect(await claim(dashboard.deployment.database.sql)).toBeUndefined();
     const down = { code: 'http_503', message: 'Down for repairs' };
-    await quarantine(dashboard, agent, { ...event, aggregate_id: '2' }, down, 'failed');
+    await failDelivery(dashboard, agent, { ...event, aggregate_id: '2' }, down, 'failed');
     await dashboard.deployment.database.pool.query(
       `update leasehold.outbox_holds set run_at = now() + '1 h' where run_at is not null`,
     );

@@ -14,7 +14,7 @@ import {
   signOut,
   type ServiceHarness,
 } from './support/dashboard-harness.ts';
-import { quarantine } from './support/outbox.ts';
+import { failDelivery } from './support/outbox.ts';
 import { faultsOf } from './support/windows.ts';
 
 const TAKE = 'Take the next task';
@@ -329,7 +329,7 @@ withBrowser('a person’s task', () => {
     for (let at = 0; at < 5; at++) {
       await add();
       const event = { aggregate_type: 'order', aggregate_id: `${at}`, type: 'order.paid' };
-      await quarantine(dashboard, agent, event, { code: 'rejected', message: 'No.' });
+      await failDelivery(dashboard, agent, event, { code: 'rejected', message: 'No.' });
     }
     const { page, close } = await dashboard.person();
     onTestFinished(close);

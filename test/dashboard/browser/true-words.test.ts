@@ -7,7 +7,7 @@ import { createAgent, type Agent } from './support/agent.ts';
 import { withBrowser } from './support/chromium.ts';
 import { createDashboardHarness, type DashboardHarness } from './support/dashboard-harness.ts';
 import { addDeadJobs, addJobs, confirm, openLive, press } from './support/job-pages.ts';
-import { appendEvent, quarantine } from './support/outbox.ts';
+import { appendEvent, failDelivery } from './support/outbox.ts';
 
 const POLLING = { timeout: 30_000 };
 const readPage = (page: Page) => () => page.locator('body').innerText();
@@ -62,7 +62,7 @@ withBrowser('true words', () => {
     let last = '';
     for (let at = 0; at < 21; at += 1) {
       const event = { aggregate_type: 'order', aggregate_id: `${at}`, type: `placed.${at}` };
-      last = await quarantine(dashboard, agent, event, { code: 'http_400', message: 'No' });
+      last = await failDelivery(dashboard, agent, event, { code: 'http_400', message: 'No' });
     }
     const page = await open('/outbox');
     await press(page, 'Show more');

@@ -74,6 +74,27 @@ test('a permanent error still fails the step', async () => {
   expect(await jobs.get(id)).toMatchObject({ state: 'dead', error: { code: 'bounced' } });
 });
 
+test.each([
+  ['sends a mail that was skipped', false, 'sent'],
+  ['skips a mail that is still in doubt', true, 'skipped'],
+])('a retry from an earlier step %s', async (_, diesFirst, result) => {
+  let drafts = 0;
+  const id = await add(async (ctx) => {
+    await ctx.step('draft', () => (drafts += 1));
+    const sending = mail(new Error('No reply.'))(ctx);
+    const check = () => {
+      if (drafts === 1) throw new PermanentError('A bad draft.', { code: 'bad' });
+    };
+    if (!diesFirst) await sending;
+    await Promise.all([sending, ctx.step('check', check)]);
+    return await sending;
+  });
+  await runToEnd();
+  await jobs.retry(id, { fromStep: 'draft' });
+  await runToEnd();
+  expect([await resultOf(id), drafts, tries]).toEqual([result, 2, diesFirst ? 1 : 2]);
+});
+
 test('another check still runs after a 429', async () => {
   const send = (): Promise<string> => ((tries += 1), Promise.reject(new RetryAfter('1 s')));
   const id = await add((ctx) => ctx.step('mail', send, { check: () => 'found' }));

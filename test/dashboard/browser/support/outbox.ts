@@ -18,8 +18,8 @@ export async function appendEvent(agent: Agent, event: Named): Promise<string> {
   return id;
 }
 
-/** A relay claims the waiting events and its receiver rejects them, so they are quarantined. With `failed`, they wait for a retry instead. */
-export async function quarantine(
+/** Appends an event whose delivery fails. If rejected, it is quarantined, and otherwise retried. */
+export async function failDelivery(
   { deployment }: DashboardHarness,
   agent: Agent,
   event: Named,
