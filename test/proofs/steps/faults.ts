@@ -63,12 +63,20 @@ export const FAULTS: readonly Fault[] = [
     seed: 4,
   },
   {
-    name: 'a replay may leave its branch after an error outside of steps',
+    name: 'a replay may leave its branch',
+    file: 'shared/steps/branch-guard.ts',
+    from: 'return this.#guarded.size > 0;',
+    to: 'return false;',
+    shows: 'another branch',
+    seed: 8,
+  },
+  {
+    name: 'a job that leaves its branch after an error outside of steps waits for other code',
     routine: 'load_steps',
     from: 'when s.keeps_branch then',
     to: 'when false then',
-    shows: 'another branch',
-    seed: 1,
+    shows: 'stopped',
+    seed: 8,
   },
   {
     name: 'nobody watches the handler after a suspension',
