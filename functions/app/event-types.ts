@@ -13,7 +13,8 @@ export interface Events {
   /**
    * Lists events one page at a time, newest first.
    *
-   * @throws {LeaseholdError} `invalid_request` if a field is undefined, or `key` comes without `type`
+   * @throws {LeaseholdError} `invalid_request` if a field is undefined, or `key` comes without
+   * `type`
    * @example const { events } = await jobs.events.list({ type: orderPaid, key: '42' });
    */
   list(filter?: EventFilter & PageOptions): Promise<EventList>;
@@ -41,8 +42,8 @@ export interface EventReceipt {
   /** Undefined if the event has no key, or if that is long or no longer stored. */
   readonly key: string | undefined;
   /**
-   * The job types that listened. One is `pending` until its worker has added its job, and `jobId` is
-   * then its delivery's. It has `no_job` if a key merged its job into another, or if the job was
+   * The job types that listened. One is `pending` until its worker has added its job, and `jobId`
+   * is then its delivery's. It has `no_job` if a key merged its job into another, or if the job was
    * dropped or deleted.
    */
   readonly listeners: readonly {
@@ -52,13 +53,19 @@ export interface EventReceipt {
   }[];
   /** Up to 100 jobs whose `waitFor` took the event. */
   readonly woke: readonly { readonly jobId: string; readonly type: string }[];
-  /** Up to 100 jobs that the event cancelled. If two events can have cancelled a job, neither lists it. */
+  /**
+   * Up to 100 jobs that the event cancelled. If two events can have cancelled a job, neither lists
+   * it.
+   */
   readonly cancelled: readonly { readonly jobId: string; readonly type: string }[];
 }
 
 /** A page of events. */
 export interface EventList {
   readonly events: readonly EventReceipt[];
-  /** The cursor for the next page, or undefined on the last page. A page can be short or empty even if more follow. */
+  /**
+   * The cursor for the next page, or undefined on the last page. A page can be short or empty even
+   * if more follow.
+   */
   readonly nextCursor: string | undefined;
 }

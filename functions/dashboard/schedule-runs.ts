@@ -1,4 +1,6 @@
-/** Computes run times for the page Schedules, so that its script needs no copy of the cron library. */
+/**
+ * Computes run times for the page Schedules, so that its script needs no copy of the cron library.
+ */
 import { invalidRequest } from '../../shared/lib/errors.ts';
 import { slotTimes } from '../../shared/schedules/slots.ts';
 import type { Route } from '../http/route.ts';

@@ -1,6 +1,7 @@
 /**
  * The pages link to tests, examples and pictures, which the package leaves out. npm packs files as
- * they are on disk, so `prepack` replaces those links, and `postpack` runs this file to restore them.
+ * they are on disk, so `prepack` replaces those links, and `postpack` runs this file to restore
+ * them.
  */
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join, posix } from 'node:path';
@@ -23,7 +24,10 @@ const SOURCE = /(?<=\bsrc(?:set)?=")[^"]+/g;
 
 if (import.meta.main) restoreLinks(process.cwd());
 
-/** Points each link that leaves the package at the repository. If that has no URL, names the path instead. */
+/**
+ * Points each link that leaves the package at the repository. If that has no URL, names the path
+ * instead.
+ */
 export function replaceLinks(root: string, { version, files, repository }: PackedFiles): void {
   const patterns = [...ALWAYS_PACKED, ...files].flatMap((one) => [one, `${one}/**`]);
   const packed = new Set(globSync(patterns, { cwd: root }).map((one) => one.replaceAll('\\', '/')));

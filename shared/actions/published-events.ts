@@ -1,4 +1,6 @@
-/** Looks up published events. See `migrations/routines/jobs/published_events.sql` for an overview. */
+/**
+ * Looks up published events. See `migrations/routines/jobs/published_events.sql` for an overview.
+ */
 import * as z from 'zod';
 
 import { callValue } from '../database/call-sql.ts';

@@ -51,7 +51,9 @@ const JOBS_PER_REQUEST = 5000;
 /** The length of the part of a version 7 UUID that holds its time. */
 const TIME_CHARS = 13;
 
-/** @throws {LeaseholdError} `invalid_request`, `count_mismatch`, or `not_found` for an unknown queue */
+/**
+ * @throws {LeaseholdError} `invalid_request`, `count_mismatch`, or `not_found` for an unknown queue
+ */
 export async function rerunMany(context: ActionContext, input: BackfillInput): Promise<Backfill> {
   const { sql, actor, ids } = context;
   const { id = ids.uuidv7(), reason, per_second, by_token, dry_run, cursor } = input;

@@ -87,7 +87,10 @@ function parseOne(text: string, nowMs: number): number | Date | undefined {
   return at === undefined || Number.isNaN(at) ? undefined : new Date(at);
 }
 
-/** The three HTTP date formats (RFC 9110, 5.6.7). Two of them are obsolete, but recipients must still accept them. */
+/**
+ * The three HTTP date formats (RFC 9110, 5.6.7). Two of them are obsolete, but recipients must
+ * still accept them.
+ */
 function dateFormats(): readonly RegExp[] {
   const day = '(?:mon|tue|wed|thu|fri|sat|sun)';
   const wholeDay = '(?:mon|tues|wednes|thurs|fri|satur|sun)day';
@@ -112,7 +115,10 @@ function toInstant(fields: Readonly<Record<string, string>>, nowMs: number): num
   return midnight.getTime() + ((hour * 60 + minute) * 60 + second) * 1000;
 }
 
-/** Expands a two-digit year. As the RFC requires, the result is never more than 50 years in the future. */
+/**
+ * Expands a two-digit year. As the RFC requires, the result is never more than 50 years in the
+ * future.
+ */
 function fullYear(digits: string, nowMs: number): number {
   const year = Number(digits);
   if (digits.length !== 2) return year;

@@ -1,4 +1,7 @@
-/** What `leasehold init` does to a SAM template. test/hosts/recipes/sam.release.test.ts runs the result. */
+/**
+ * What `leasehold init` does to a SAM template. test/hosts/recipes/sam.release.test.ts runs the
+ * result.
+ */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';

@@ -1,4 +1,7 @@
-/** `leasehold sam` with plain functions and the real AWS SDK. test/hosts/recipes/sam.release.test.ts adds jobs. */
+/**
+ * `leasehold sam` with plain functions and the real AWS SDK. test/hosts/recipes/sam.release.test.ts
+ * adds jobs.
+ */
 import { mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { tmpdir } from 'node:os';

@@ -6,7 +6,9 @@ import { openDatabase } from './pg.ts';
 
 type GetDatabase = () => Parameters<typeof openDatabase>[0];
 
-/** Opens the app's option `database`, or else `DATABASE_URL`. `env` is this process's environment. */
+/**
+ * Opens the app's option `database`, or else `DATABASE_URL`. `env` is this process's environment.
+ */
 export async function openAppDatabase(jobs: object): Promise<{ sql: Sql; env: NodeJS.ProcessEnv }> {
   const { env } = process;
   const getDatabase = Reflect.get(jobs, DATABASE_OPTION) as GetDatabase | undefined;

@@ -68,7 +68,8 @@ export function fitSam(draft: Draft, route: string): Change[] {
 
 /**
  * Returns the lines for the template if the app has our handlers, but no function runs them. That
- * is how `init` leaves a template that it can't edit, so a second run must not say that all is well.
+ * is how `init` leaves a template that it can't edit, so a second run must not say that all is
+ * well.
  */
 export function listMissingFunctions(folder: string, sources: readonly SourceFile[]): Change[] {
   const handlers = sources.find(({ path }) => toModule(path) === HANDLERS);
@@ -128,7 +129,9 @@ function insertEntries(file: string, ours: string): string | undefined {
   }
 }
 
-/** Puts `lines`, which are indented in steps of two, at the top of a section, in the file's style. */
+/**
+ * Puts `lines`, which are indented in steps of two, at the top of a section, in the file's style.
+ */
 function insertSection(text: string, name: string, lines: string): string {
   const { contents } = parseDocument(text, { logLevel: 'silent' });
   const find = (key: string): Pair<ParsedNode, ParsedNode | null> | undefined =>

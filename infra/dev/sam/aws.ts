@@ -1,4 +1,7 @@
-/** Answers Lambda's `Invoke` and Scheduler's `CreateSchedule`, and refuses every other request to AWS. */
+/**
+ * Answers Lambda's `Invoke` and Scheduler's `CreateSchedule`, and refuses every other request to
+ * AWS.
+ */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
 import { valueAt } from '../../../shared/lib/json.ts';
@@ -9,7 +12,9 @@ import type { SamFunction } from './template.ts';
 import { lacksPermission } from './warnings.ts';
 
 const MAX_TIMER_MS = 2 ** 31 - 1;
-/** Leasehold's events that run no job. They never wait, or busy workers would stop the dispatcher. */
+/**
+ * Leasehold's events that run no job. They never wait, or busy workers would stop the dispatcher.
+ */
 const UNCAPPED: readonly unknown[] = ['tick', 'wake', 'forward', 'relay', 'maintenance'];
 
 /** A request of the function `caller`. `path` is relative to the endpoint. */
@@ -76,7 +81,9 @@ export class LocalAws {
     );
   }
 
-  /** We check at the call, because importing the app's jobs doesn't mean that a function adds any. */
+  /**
+   * We check at the call, because importing the app's jobs doesn't mean that a function adds any.
+   */
   #checkPermission(id: string, target: SamFunction): void {
     const { template } = this.#stack;
     const caller = template.functions.find((one) => one.id === id);
@@ -103,7 +110,9 @@ export class LocalAws {
     if (queue.push(start) <= MAX_WORKERS) start();
   }
 
-  /** Returns false unless the request creates a one-time schedule for a function of the template. */
+  /**
+   * Returns false unless the request creates a one-time schedule for a function of the template.
+   */
   #schedule({ path, body }: AwsRequest, response: ServerResponse): boolean {
     const schedule = JSON.parse(body || '{}') as {
       ScheduleExpression?: string;

@@ -109,7 +109,8 @@ const skipPackages: Esbuild.Plugin = {
 
 /**
  * Leaves Leasehold and the AWS SDK out of the bundle, so that a reload is quick, and a container
- * loads only the parts that it uses. If one isn't installed, esbuild reports that, as in `sam build`.
+ * loads only the parts that it uses. If one isn't installed, esbuild reports that, as in
+ * `sam build`.
  */
 function skipLargePackages(bundle: string): Esbuild.Plugin {
   const packageFolders = createRequire(bundle).resolve.paths('leasehold') ?? [];

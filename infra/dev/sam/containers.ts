@@ -1,6 +1,7 @@
 /**
  * Runs a function's invocations in containers, which are threads. As on Lambda, a container runs
- * one invocation at a time, and is reused. Threads can't outlive this process, even if it is killed.
+ * one invocation at a time, and is reused. Threads can't outlive this process, even if it is
+ * killed.
  */
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';

@@ -150,7 +150,8 @@ export class Stack {
     this.#deployed = new Map();
     for (const one of functions) {
       const old = earlier.get(one.id);
-      // Like a failed deploy, a failed build leaves the old code running. Otherwise jobs would stall.
+      // Like a failed deploy, a failed build leaves the old code running. Otherwise jobs would
+      // stall.
       const code = builds.get(getBuildKey(one)) ?? old?.code;
       if (code === undefined) continue;
       const endpoint = this.#aws.getEndpoint(one.id);

@@ -12,8 +12,8 @@
 -- A new job is like that of leasehold.rerun_succeeded, but has no dedup key. Otherwise it would
 -- swallow live jobs while it waits.
 --
--- Returns a row for each succeeded job. The outcome is added, also if an earlier call added the job,
--- or one of leasehold.why_no_backfill. Raises LH001.
+-- Returns a row for each succeeded job. The outcome is added, also if an earlier call added the
+-- job, or one of leasehold.why_no_backfill. Raises LH001.
 -- Example: select * from leasehold.rerun_many('["…"]', leasehold.new_job_id(), 'new template', 'maria');
 create or replace function leasehold.rerun_many(
   p_job_ids jsonb,

@@ -69,7 +69,8 @@ comment on function leasehold.get_published_event is 'roles: reader';
 --   p_cursor  the previous page's next_cursor, or null for the first page
 --
 -- A call examines a few thousand events at most, so a short page may still have a next_cursor.
--- Returns {"events", "next_cursor"}, with events as from leasehold.get_published_event. Raises LH001.
+-- Returns {"events", "next_cursor"}, with events as from leasehold.get_published_event. Raises
+-- LH001.
 -- Example: select leasehold.list_published_events('{"type": "order.paid"}', 50);
 create or replace function leasehold.list_published_events(p_filter jsonb, p_limit int, p_cursor text default null) returns jsonb
 language plpgsql

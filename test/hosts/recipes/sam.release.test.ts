@@ -1,4 +1,7 @@
-/** Follows the Lambda guide with the packed package: `init`, `leasehold sam`, the app on Neon, and `sam build`. */
+/**
+ * Follows the Lambda guide with the packed package: `init`, `leasehold sam`, the app on Neon, and
+ * `sam build`.
+ */
 import { copyFileSync, existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test, vi, type TestContext } from 'vitest';

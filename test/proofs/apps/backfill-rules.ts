@@ -1,4 +1,6 @@
-/** What a backfill must leave. The judge runs outside of the app, so it can't import the package. */
+/**
+ * What a backfill must leave. The judge runs outside of the app, so it can't import the package.
+ */
 import { getState } from './evidence.ts';
 import type { Evidence } from './evidence.ts';
 import { PRINT } from './plan.ts';

@@ -1,4 +1,7 @@
-/** A backfill that is started twice at once and then repeated, beside a live job with the same dedup key. */
+/**
+ * A backfill that is started twice at once and then repeated, beside a live job with the same dedup
+ * key.
+ */
 import { defineJob, unchecked } from 'leasehold';
 import { uuidv7 } from 'uuidv7';
 

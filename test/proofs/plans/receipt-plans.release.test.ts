@@ -1,4 +1,7 @@
-/** Among a million receipts, a lookup, a page and a round of retention each read a bounded number of pages. */
+/**
+ * Among a million receipts, a lookup, a page and a round of retention each read a bounded number of
+ * pages.
+ */
 import { afterAll, beforeAll, expect, test } from 'vitest';
 
 import { createTestDatabase } from '../../support/database.ts';

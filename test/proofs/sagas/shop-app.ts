@@ -35,7 +35,9 @@ const PAGES = [3, 1, 2];
 const LATE_MS = 50_000;
 const PAUSE_MS = 120_000;
 
-/** The bank, the carrier, the mail provider and the ledger. Jobs run only while `now` stands still. */
+/**
+ * The bank, the carrier, the mail provider and the ledger. Jobs run only while `now` stands still.
+ */
 export class Outside {
   now = 0;
   readonly charges: Charge[] = [];

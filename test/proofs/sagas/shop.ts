@@ -1,7 +1,8 @@
 /**
- * A random shop, where sagas meet the people and events around them. Orders are placed and withdrawn
- * through each door, people retry and hurry whatever they see, and a deploy changes the schema of a
- * result. It uses only the public API, one call at a time, and is judged by what the shop wants:
+ * A random shop, where sagas meet the people and events around them. Orders are placed and
+ * withdrawn through each door, people retry and hurry whatever they see, and a deploy changes the
+ * schema of a result. It uses only the public API, one call at a time, and is judged by what the
+ * shop wants:
  *
  * - An order is paid once, and only if it ships. A withdrawn order ships nothing more.
  * - An order that has shipped whole is refunded only if it is withdrawn.

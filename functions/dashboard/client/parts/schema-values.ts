@@ -2,8 +2,8 @@
  * Turns what a person has typed into a result that its JSON Schema describes. The server checks the
  * schema's rules. Here we only convert each text, so that nobody has to write JSON.
  *
- * A form's state is one text per field, so that it can be a draft. A list's text has the keys of its
- * items, which stay the same when an earlier item is removed.
+ * A form's state is one text per field, so that it can be a draft. A list's text has the keys of
+ * its items, which stay the same when an earlier item is removed.
  */
 import { LeaseholdApiError } from '../../../../shared/client/connection.ts';
 import { isJsonObject, type JsonObject, type JsonValue } from '../../../../shared/lib/json.ts';

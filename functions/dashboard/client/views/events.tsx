@@ -23,7 +23,9 @@ export function EventsView({ query: { id, type, key, tag } }: { readonly query: 
   return <EventList key={JSON.stringify(filter)} filter={filter} />;
 }
 
-/** Returns the path of an event's page if this text is the id of an event, or of an outbox event. */
+/**
+ * Returns the path of an event's page if this text is the id of an event, or of an outbox event.
+ */
 export function useEventPath(id = ''): string | undefined {
   return useResource([id], {
     async load(signal) {

@@ -9,7 +9,8 @@ const LOOPBACK = { [A]: [127, 0, 0, 1], [AAAA]: [...Array<number>(15).fill(0), 1
 
 /**
  * The first label of a name decides: `both` has 127.0.0.1 and ::1, `v4` has only the former,
- * `deaf6` never answers for IPv6, `slow4` takes 700 ms, `silent` never answers, and others don't exist.
+ * `deaf6` never answers for IPv6, `slow4` takes 700 ms, `silent` never answers, and others don't
+ * exist.
  */
 export async function startNameServer() {
   const socket = createSocket('udp4');
