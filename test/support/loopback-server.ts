@@ -18,7 +18,8 @@ export interface LoopbackServer {
  * server.serve((request, response) => response.end('done'));
  */
 export async function startLoopbackServer(): Promise<LoopbackServer> {
-  const server = createServer();
+  // On a busy machine, this timeout could close a connection that a client has just reused.
+  const server = createServer({ keepAliveTimeout: 0 });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const address = server.address();
   if (address === null || typeof address === 'string') throw new TypeError('no TCP address');

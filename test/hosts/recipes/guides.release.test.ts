@@ -88,15 +88,16 @@ test('idempotency: after a crash, only the first sample charges twice', LONG, as
 });
 
 test('retries: a job without retries survives a crash, and dies of an error', LONG, async () => {
+  const [options] = /maxAttempts: 3, [^`]*/.exec(readIfPresent('docs/reference/retries.md') ?? '')!;
   const run = await install([
-    `${getSamples('guides/retries')[1]}
+    `const convertDocument = defineJob({ type: 'convert', ${options}, run: convert });
     function convert() {
       console.log('converting');
       if (argument) process.exit();
       throw new Error('Broken.');
     }
     const jobs = leasehold({ jobs: [convertDocument] });
-    if (argument) await jobs.enqueue(convertDocument, { id: argument });`,
+    if (argument) await jobs.enqueue(convertDocument);`,
   ]);
   expect(await run('0 s', 0, '7')).toContain('converting');
   expect(await run('1 hour', 0)).toContain('converting');
