@@ -9,6 +9,7 @@ import {
   statSync,
   utimesSync,
 } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
@@ -45,7 +46,8 @@ export async function packedPackage(): Promise<string> {
     const renewal = setInterval(() => utimesSync(lock, new Date(), new Date()), ABANDONED_MS / 10);
     try {
       const outdated = readdirSync(packages).filter((name) => name !== 'packing');
-      for (const name of outdated) rmSync(join(packages, name), { recursive: true, force: true });
+      // With their installed apps, this can take minutes, in which the lock must still be renewed.
+      for (const name of outdated) await rm(join(packages, name), { recursive: true, force: true });
       await promisify(execFile)('npm', ['pack', `--pack-destination=${lock}`], { cwd: ROOT });
       renameSync(lock, kept);
     } catch (error) {
