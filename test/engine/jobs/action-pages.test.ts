@@ -105,9 +105,9 @@ test('cancelMany adds up the jobs and undos of all its pages', async () => {
   const { context } = script({
     find_jobs: values(found(ids), found(ids.slice(1000))),
     cancel_effects: values({ undos: 5, jobs: {} }, { undos: 2, jobs: {} }),
-    cancel: values('cancelled'),
-    cancel_batch: values({ outcomes: Array(200).fill('cancelled') }),
-    continue_cancel: [[{ count: 0, more: false }]],
+    cancel_batch: values(
+      ...[200, 200, 200, 200, 200, 1].map((size) => ({ outcomes: Array(size).fill('cancelled') })),
+    ),
   });
   const matching = { where: { state: 'waiting' } } as const;
   expect(await cancelInApp(context, { matching })).toMatchObject({ count: 1001, undos: 7 });
