@@ -63,6 +63,10 @@ export async function finish(
 async function workOff(actor: Actor, queue: string): Promise<void> {
   const { session, world } = actor;
   const owner = actor.name;
+  // A commit leaves a key to the dispatcher if another transaction has locked the next job.
+  await session.begin();
+  await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'tick' });
+  await session.commit();
   for (let empty = 0; empty < EMPTY_CLAIMS;) {
     await session.begin();
     const taken = await tryClaim(session.sql, { queue, owner, claim_id: actor.uuid() });
@@ -110,14 +114,11 @@ async function runAlone<Result>(steps: Steps<Result>): Promise<Result> {
   }
 }
 
-/** Wakes parents, frees keys, and sends a signal to each job that waits and has none yet. */
+/** Wakes parents, and sends a signal to each job that waits and has none yet. */
 async function wakeAll(actor: Actor): Promise<void> {
   const { session } = actor;
   await session.begin();
   await session.sql.query('select leasehold.wake_parents()', []);
-  // As the dispatcher does. A commit leaves a key to it if another transaction has locked the next job.
-  for (const queue of QUEUE_NAMES)
-    await callRow(session.sql, 'free_keys', { queue, limit: 1000, actor: 'tick' });
   const rows = await session.sql.query<{ job_id: string }>(
     `select job_id from leasehold.steps where kind = 'signal' and state = 'open' and options -> 'signals' ? 'go'
      except select job_id from leasehold.signals where not taken order by 1`,
