@@ -1,4 +1,4 @@
-/** Detects an exhausted or closed pool, and creates the error for it. Used for both single statements and transactions. */
+/** What single statements and transactions both need of a pool, such as the error for an exhausted or closed one. */
 import { LeaseholdError } from '../lib/errors.ts';
 import type { Logger } from '../lib/ports.ts';
 
@@ -29,6 +29,27 @@ export interface PoolClients {
 /** Whether the pool has an established connection. If it has none, a long wait is the database's fault, not the pool's. */
 export function isInUse(pool: PoolClients): boolean {
   return pool._clients?.some((client) => !client._connecting) === true;
+}
+
+type ErrorEmitter = Record<'on' | 'removeListener', (event: 'error', listener: () => void) => void>;
+/** Global, because a hot reload gives the app's pool to a new copy of this module. */
+const GUARDED = Symbol.for('leasehold.v1.guarded');
+
+/**
+ * A pool stops listening for a client's errors when it lends the client, but the borrower can only
+ * listen once its promise has resolved. If the connection broke in between, the process would
+ * crash. No event can come between two microtasks, so it is enough to listen until the next one.
+ */
+export function guardCheckouts(pool: object): void {
+  const guarded = ((globalThis as Record<symbol, WeakSet<object>>)[GUARDED] ??= new WeakSet());
+  if (guarded.has(pool)) return;
+  guarded.add(pool);
+  const ignore = (): void => undefined;
+  const emitter = pool as { on(event: 'acquire', listener: (client: ErrorEmitter) => void): void };
+  emitter.on('acquire', (client) => {
+    client.on('error', ignore);
+    queueMicrotask(() => client.removeListener('error', ignore));
+  });
 }
 
 /** Whether this is the error that `pg` throws when the pool's `connectionTimeoutMillis` expires. */
