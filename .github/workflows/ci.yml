@@ -97,10 +97,12 @@ jobs:
           - engine
           - newest-postgres
           - proof-tests
-          - hosts
+          - hosts-1
+          - hosts-2
           - examples
           - recipes
-          - frameworks
+          - frameworks-1
+          - frameworks-2
           - package
           - installs
           - queue
