@@ -8,7 +8,7 @@ import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { READY_FOR_QUERY } from '../../hosts/support/database-proxy.ts';
 import { createTestDatabase } from '../../support/database.ts';
 
-const db = await createTestDatabase({ clock: 'running' });
+const db = await createTestDatabase({ clock: 'real' });
 afterAll(() => db.drop());
 
 /** Terminates the first session, and delivers its greeting and its last words in one packet. */
