@@ -32,7 +32,7 @@ export function isInUse(pool: PoolClients): boolean {
 }
 
 type ErrorEmitter = Record<'on' | 'removeListener', (event: 'error', listener: () => void) => void>;
-/** Global, because a hot reload gives the app's pool to a new copy of this module. */
+/** Marks the pool itself, so that proxies of it and hot reloads don't add more listeners. */
 const GUARDED = Symbol.for('leasehold.v1.guarded');
 
 /**
@@ -41,12 +41,11 @@ const GUARDED = Symbol.for('leasehold.v1.guarded');
  * crash. No event can come between two microtasks, so it is enough to listen until the next one.
  */
 export function guardCheckouts(pool: object): void {
-  const guarded = ((globalThis as Record<symbol, WeakSet<object>>)[GUARDED] ??= new WeakSet());
-  if (guarded.has(pool)) return;
-  guarded.add(pool);
+  if (GUARDED in pool) return;
+  Reflect.set(pool, GUARDED, true);
   const ignore = (): void => undefined;
-  const emitter = pool as { on(event: 'acquire', listener: (client: ErrorEmitter) => void): void };
-  emitter.on('acquire', (client) => {
+  const emitter = pool as { on?(event: 'acquire', listener: (client: ErrorEmitter) => void): void };
+  emitter.on?.('acquire', (client) => {
     client.on('error', ignore);
     queueMicrotask(() => client.removeListener('error', ignore));
   });
