@@ -36,9 +36,9 @@ type ErrorEmitter = Record<'on' | 'removeListener', (event: 'error', listener: (
 const GUARDED = Symbol.for('leasehold.v1.guarded');
 
 /**
- * A pool stops listening for a client's errors when it lends the client, but the borrower can only
- * listen once its promise has resolved. If the connection broke in between, the process would
- * crash. No event can come between two microtasks, so it is enough to listen until the next one.
+ * A pool removes its error listener when it lends a client, but the borrower can only add one when
+ * its promise has resolved. If the connection broke in between, the process would crash. No event
+ * can come between two microtasks, so a listener that stays until the next one closes the gap.
  */
 export function guardCheckouts(pool: object): void {
   if (GUARDED in pool) return;
